@@ -31,10 +31,10 @@ const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 const SESSION: SessionId = SessionId(1);
 
 /// How many keys the measured requests go to.
-const SPREAD: usize = 4_096;
+const KEY_COUNT: usize = 4_096;
 
 /// How many requests a batch has.
-const BATCH: usize = 16;
+const BATCH_LEN: usize = 16;
 
 fn request(binding: Binding, words: &[&str]) -> Request {
     let words: Vec<_> = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
@@ -58,7 +58,7 @@ impl Log {
     }
 
     /// Applies a batch that acknowledges all but the last `lag` before it.
-    fn batch(&mut self, requests: &Arc<[Request]>, lag: u64) {
+    fn apply_batch(&mut self, requests: &Arc<[Request]>, lag: u64) {
         self.serial += 1;
         let action = Action::Batch {
             session: SESSION,
@@ -72,12 +72,13 @@ impl Log {
 
 /// Batches of one request each to keys spread over all.
 fn batches(binding: Binding, make: impl Fn(&str) -> Vec<String>) -> Vec<Arc<[Request]>> {
-    let one = |number: usize| {
+    let request_for = |number: usize| {
         let words = make(&format!("key:{number:08}"));
         request(binding, &words.iter().map(String::as_str).collect::<Vec<_>>())
     };
-    let requests: Vec<_> = (0..SPREAD).map(|number| one(number * 7_919 % SPREAD)).collect();
-    requests.chunks(BATCH).map(|chunk| chunk.to_vec().into()).collect()
+    let requests: Vec<_> =
+        (0..KEY_COUNT).map(|number| request_for(number * 7_919 % KEY_COUNT)).collect();
+    requests.chunks(BATCH_LEN).map(|chunk| chunk.to_vec().into()).collect()
 }
 
 fn words(words: &[&str]) -> Vec<String> {
@@ -85,8 +86,8 @@ fn words(words: &[&str]) -> Vec<String> {
 }
 
 fn writes(criterion: &mut Criterion) {
-    type Make = fn(&str) -> Vec<String>;
-    let commands: [(&str, Make); 4] = [
+    type MakeCommand = fn(&str) -> Vec<String>;
+    let commands: [(&str, MakeCommand); 4] = [
         ("set", |key| words(&["SET", key, "34"])),
         ("incr", |key| words(&["INCR", &format!("n-{key}")])),
         ("hset", |key| words(&["HSET", "hash", key, "value"])),
@@ -102,20 +103,20 @@ fn writes(criterion: &mut Criterion) {
         for (case, binding, is_other_bound) in cases {
             let mut log = Log::new();
             if is_other_bound {
-                log.batch(&[request(Binding::Node, &["SET", "other", "v"])].into(), 0);
+                log.apply_batch(&[request(Binding::Node, &["SET", "other", "v"])].into(), 0);
             }
             let batches = batches(binding, make);
-            batches.iter().for_each(|batch| log.batch(batch, 0));
+            batches.iter().for_each(|batch| log.apply_batch(batch, 0));
             let mut next = batches.iter().cycle();
             group.bench_function(case, |bencher| {
-                bencher.iter(|| log.batch(next.next().expect("there is one"), 0));
+                bencher.iter(|| log.apply_batch(next.next().expect("there is one"), 0));
             });
         }
         group.finish();
     }
 }
 
-fn end(criterion: &mut Criterion) {
+fn session_end(criterion: &mut Criterion) {
     const COUNT: usize = 1_000;
     let fields: Vec<_> = (0..COUNT)
         .map(|number| request(Binding::Node, &["HSET", "rooms", &format!("f{number}"), "value"]))
@@ -127,7 +128,7 @@ fn end(criterion: &mut Criterion) {
         bencher.iter_batched(
             || {
                 let mut log = Log::new();
-                log.batch(&requests, 0);
+                log.apply_batch(&requests, 0);
                 log
             },
             |mut log| {
@@ -149,17 +150,17 @@ fn replies(criterion: &mut Criterion) {
     for lag in [0, 4, 1_000] {
         let mut log = Log::new();
         let batches = batches(Binding::None, |key| words(&["SET", key, "34"]));
-        batches.iter().cycle().take(2_000).for_each(|batch| log.batch(batch, lag));
-        let place = Cell::new(0);
+        batches.iter().cycle().take(2_000).for_each(|batch| log.apply_batch(batch, lag));
+        let index = Cell::new(0);
         group.bench_function(format!("{lag}-later"), |bencher| {
             bencher.iter(|| {
-                place.set((place.get() + 1) % batches.len());
-                log.batch(&batches[place.get()], lag);
+                index.set((index.get() + 1) % batches.len());
+                log.apply_batch(&batches[index.get()], lag);
             });
         });
     }
     group.finish();
 }
 
-criterion_group!(benches, writes, end, replies);
+criterion_group!(benches, writes, session_end, replies);
 criterion_main!(benches);

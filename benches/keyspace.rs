@@ -29,7 +29,7 @@ const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 const SIZES: [u64; 2] = [1, 1_000_000];
 
 /// How many different keys the measured requests go to, at most.
-const SPREAD: u64 = 4_096;
+const KEY_COUNT: u64 = 4_096;
 
 fn operation(words: &[&str]) -> Operation {
     let words: Vec<_> = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
@@ -37,7 +37,7 @@ fn operation(words: &[&str]) -> Operation {
     Operation::new(0, command)
 }
 
-fn filled(size: u64) -> Keyspace {
+fn filled_keyspace(size: u64) -> Keyspace {
     let mut keyspace = Keyspace::new(Limits::default());
     for number in 0..size {
         let request = Request::One(operation(&["SET", &format!("key:{number:08}"), "12"]));
@@ -47,8 +47,8 @@ fn filled(size: u64) -> Keyspace {
 }
 
 /// The same request to keys spread over the whole keyspace.
-fn spread(size: u64, make: impl Fn(&str) -> Operation) -> Vec<Request> {
-    let count = size.min(SPREAD);
+fn spread_requests(size: u64, make: impl Fn(&str) -> Operation) -> Vec<Request> {
+    let count = size.min(KEY_COUNT);
     (0..count)
         .map(|number| format!("key:{:08}", number.wrapping_mul(7_919) % size))
         .map(|key| Request::One(make(&key)))
@@ -73,21 +73,21 @@ fn measure(
 
 fn commands(criterion: &mut Criterion) {
     for size in SIZES {
-        let mut keyspace = filled(size);
-        let set = spread(size, |key| operation(&["SET", key, "34"]));
+        let mut keyspace = filled_keyspace(size);
+        let set = spread_requests(size, |key| operation(&["SET", key, "34"]));
         measure(criterion, "set", &mut keyspace, size, &set);
-        let incr = spread(size, |key| operation(&["INCR", key]));
+        let incr = spread_requests(size, |key| operation(&["INCR", key]));
         measure(criterion, "incr", &mut keyspace, size, &incr);
-        let timed = spread(size, |key| operation(&["SET", key, "34", "EX", "100"]));
-        measure(criterion, "set-ex", &mut keyspace, size, &timed);
+        let set_ex = spread_requests(size, |key| operation(&["SET", key, "34", "EX", "100"]));
+        measure(criterion, "set-ex", &mut keyspace, size, &set_ex);
         let hset = [Request::One(operation(&["HSET", "hash", "field", "value"]))];
         measure(criterion, "hset", &mut keyspace, size, &hset);
-        let through = ["LPUSH list element", "RPOP list"]
+        let push_pop = ["LPUSH list element", "RPOP list"]
             .map(|request| operation(&request.split(' ').collect::<Vec<_>>()));
-        let through = Request::Transaction { watched: Vec::new(), operations: through.into() };
-        measure(criterion, "lpush-rpop", &mut keyspace, size, &[through]);
+        let push_pop = Request::Transaction { watched: Vec::new(), operations: push_pop.into() };
+        measure(criterion, "lpush-rpop", &mut keyspace, size, &[push_pop]);
 
-        let get = spread(size, |key| operation(&["GET", key]));
+        let get = spread_requests(size, |key| operation(&["GET", key]));
         let mut get = get.iter().cycle();
         criterion.bench_function(&format!("get/{size}"), |bencher| {
             bencher.iter(|| {
@@ -100,12 +100,12 @@ fn commands(criterion: &mut Criterion) {
 
 fn snapshots(criterion: &mut Criterion) {
     for size in SIZES {
-        let keyspace = RefCell::new(filled(size));
+        let keyspace = RefCell::new(filled_keyspace(size));
         criterion.bench_function(&format!("snapshot-taken/{size}"), |bencher| {
             bencher.iter_with_large_drop(|| keyspace.borrow().snapshot());
         });
         // The first write to each shard copies that shard's records while a snapshot holds them.
-        let set = spread(size, |key| operation(&["SET", key, "56"]));
+        let set = spread_requests(size, |key| operation(&["SET", key, "56"]));
         criterion.bench_function(&format!("set-under-snapshot/{size}"), |bencher| {
             let mut requests = set.iter().cycle();
             bencher.iter_batched(

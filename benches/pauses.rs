@@ -37,7 +37,7 @@ fn main() {
     let size = |default| words.get(1).and_then(|word| word.parse().ok()).unwrap_or(default);
     match words.first().map(String::as_str) {
         Some("growth") => growth(size(4_000_000)),
-        Some("shared") => shared(size(1_000_000)),
+        Some("shared") => copy_on_write(size(1_000_000)),
         Some("commands") => commands(size(1_000_000)),
         Some("memory") => memory(size(1_000_000)),
         _ => println!("growth | shared | commands | memory [elements]"),
@@ -51,11 +51,11 @@ fn request(words: &[&str]) -> Request {
 }
 
 /// A request of one line, its words apart by spaces.
-fn line(text: &str) -> Request {
+fn parse_line(text: &str) -> Request {
     request(&text.split(' ').collect::<Vec<_>>())
 }
 
-fn run(keyspace: &mut Keyspace, request: &Request) -> Duration {
+fn time_write(keyspace: &mut Keyspace, request: &Request) -> Duration {
     let start = Instant::now();
     let reply = keyspace.apply_request(NOW, request);
     let time = start.elapsed();
@@ -64,7 +64,7 @@ fn run(keyspace: &mut Keyspace, request: &Request) -> Duration {
 }
 
 /// Reads as a node does: gives the time during which nothing can be written, and that of the longest piece of the rest.
-fn read(keyspace: &Keyspace, request: &Request) -> (Duration, Duration) {
+fn time_read(keyspace: &Keyspace, request: &Request) -> (Duration, Duration) {
     let start = Instant::now();
     let mut answer = keyspace.answer(NOW, request, &mut Seen::default());
     let (locked, mut longest) = (start.elapsed(), Duration::ZERO);
@@ -91,15 +91,15 @@ fn growth(size: usize) {
                 let element = format!("element:{number}");
                 let mut words = vec![verb, "key", &element];
                 words.extend(value);
-                let time = run(&mut keyspace, &request(&words)).as_nanos();
+                let time = time_write(&mut keyspace, &request(&words)).as_nanos();
                 *shortest = (*shortest).min(u32::try_from(time).unwrap_or(u32::MAX));
             }
         }
         let longest = shortest.iter().copied().enumerate().max_by_key(|(_, time)| *time);
-        let (place, longest) = longest.unwrap_or_default();
+        let (index, longest) = longest.unwrap_or_default();
         let sum: u64 = shortest.iter().copied().map(u64::from).sum();
         let mean = sum / size.max(1) as u64;
-        println!("{name}: {size} elements, longest step {longest} ns at {place}, mean {mean} ns");
+        println!("{name}: {size} elements, longest step {longest} ns at {index}, mean {mean} ns");
     }
 }
 
@@ -123,7 +123,7 @@ fn fill(keyspace: &mut Keyspace, verb: &str, key: &str, size: usize, prefix: &st
 }
 
 /// Writes to a collection that a snapshot shares.
-fn shared(size: usize) {
+fn copy_on_write(size: usize) {
     for (verb, write) in
         [("SADD", "SADD key new"), ("HSET", "HSET key element:7 new"), ("RPUSH", "LPUSH key new")]
     {
@@ -132,7 +132,7 @@ fn shared(size: usize) {
             let mut keyspace = Keyspace::new(Limits::default());
             fill(&mut keyspace, verb, "key", size, "element");
             let snapshot = keyspace.snapshot();
-            shortest = shortest.min(run(&mut keyspace, &line(write)));
+            shortest = shortest.min(time_write(&mut keyspace, &parse_line(write)));
             drop(snapshot);
         }
         println!("{write}: {shortest:?} for the first write behind a snapshot, {size} elements");
@@ -168,12 +168,12 @@ fn commands(size: usize) {
     ];
     let hashes = ["DEL a", "HGETALL a", "HKEYS a", "HVALS a", "HSCAN a 0 COUNT 1000000"];
     let middle = format!("LINSERT a BEFORE element:{} new", size / 2);
-    let one = format!("LREM a 1 element:{}", size / 2);
+    let remove_one = format!("LREM a 1 element:{}", size / 2);
     let lists = [
         "DEL a",
         "LRANGE a 0 -1",
         &middle,
-        &one,
+        &remove_one,
         "LREM a 0 value",
         "LTRIM a 0 9",
         "LTRIM a -10 -1",
@@ -192,7 +192,7 @@ fn commands(size: usize) {
 
 /// Times one command on collections that `verb` makes.
 fn time_one(verb: &str, command: &str, size: usize) {
-    let timed = line(command);
+    let timed = parse_line(command);
     let (mut shortest, mut longest_piece) = (Duration::MAX, Duration::MAX);
     for _ in 0..ROUNDS {
         let mut keyspace = Keyspace::new(Limits::default());
@@ -202,9 +202,9 @@ fn time_one(verb: &str, command: &str, size: usize) {
             fill(&mut keyspace, verb, "b", size / 2, "other");
         }
         let time = if timed.is_write() {
-            run(&mut keyspace, &timed)
+            time_write(&mut keyspace, &timed)
         } else {
-            let (time, piece) = read(&keyspace, &timed);
+            let (time, piece) = time_read(&keyspace, &timed);
             longest_piece = longest_piece.min(piece);
             time
         };
@@ -228,28 +228,28 @@ fn memory(size: usize) {
         ("sets of 10 members", "SADD {} a b c d e f g h i j"),
         ("lists of 1 element", "RPUSH {} e"),
     ];
-    let mut kept = Vec::new();
+    let mut keyspaces = Vec::new();
     for (name, command) in kinds {
-        let before = resident();
+        let before = resident_bytes();
         let mut keyspace = Keyspace::new(Limits::default());
         let mut spent = Duration::ZERO;
         for number in 0..size {
-            let made = line(&command.replace("{}", &number.to_string()));
-            spent += run(&mut keyspace, &made);
+            let write = parse_line(&command.replace("{}", &number.to_string()));
+            spent += time_write(&mut keyspace, &write);
         }
-        let bytes = resident().saturating_sub(before) / size.max(1);
+        let bytes = resident_bytes().saturating_sub(before) / size.max(1);
         let mean = spent.as_nanos() / size.max(1) as u128;
         println!("{size} {name}: {bytes} bytes and {mean} ns each");
         // Given back, its memory would hide that of the next.
-        kept.push(keyspace);
+        keyspaces.push(keyspace);
     }
     std::process::exit(0);
 }
 
 /// How many bytes of this process are in memory; 0 where the system does not tell.
-fn resident() -> usize {
-    const PAGE: usize = 4096;
-    let told = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = told.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok());
-    pages.unwrap_or(0) * PAGE
+fn resident_bytes() -> usize {
+    const PAGE_SIZE: usize = 4096;
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok());
+    pages.unwrap_or(0) * PAGE_SIZE
 }

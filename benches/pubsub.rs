@@ -14,7 +14,7 @@ use quorate::command::glob;
 use quorate::pubsub::{Config, Kind, PubSub, Subscriber};
 
 /// Where patterns are in the way: it looks like what they match, and none does.
-const BUSY: &[u8] = b"room:lobby:77777:x:chat";
+const NEAR_MISS: &[u8] = b"room:lobby:77777:x:chat";
 const PAYLOAD: Bytes = Bytes::from_static(&[7; 64]);
 
 fn listen(subscriber: &Subscriber, kind: Kind, name: &[u8]) {
@@ -58,7 +58,7 @@ fn fan_out(criterion: &mut Criterion) {
 /// 10,000 patterns of each class, none of which matches what is published, and for comparison what it takes to hold each of
 /// them against the channel.
 fn patterns(criterion: &mut Criterion) {
-    for (class, family) in [
+    for (class, template) in [
         ("of which there are none", ""),
         ("by beginning", "room:{}:*"),
         ("by ending", "room:*:{}"),
@@ -72,23 +72,23 @@ fn patterns(criterion: &mut Criterion) {
                 "of signs alone" => {
                     format!("{:?<1$}", "", 5 + number % 100) + &"[0-9]".repeat(1 + number / 100)
                 }
-                _ => family.replace("{}", &format!("{number:05}")),
+                _ => template.replace("{}", &format!("{number:05}")),
             })
             .collect();
         let pubsub = PubSub::local(Config::default());
         let others = pubsub.subscriber();
         names.iter().for_each(|name| listen(&others, Kind::Pattern, name.as_bytes()));
         let listener = pubsub.subscriber();
-        listen(&listener, Kind::Channel, BUSY);
+        listen(&listener, Kind::Channel, NEAR_MISS);
         let title = format!("publish to 1 subscriber beside 10,000 patterns {class}");
         criterion.bench_function(&title, |bencher| {
             bencher.iter(|| {
-                drop(black_box(pubsub.publish(Kind::Channel, BUSY, PAYLOAD, false)));
+                drop(black_box(pubsub.publish(Kind::Channel, NEAR_MISS, PAYLOAD, false)));
                 black_box(listener.try_receive().expect("it is not behind"));
             });
         });
         criterion.bench_function(&format!("10,000 patterns {class}, each matched"), |bencher| {
-            let matches = |name: &&String| glob::matches(name.as_bytes(), black_box(BUSY));
+            let matches = |name: &&String| glob::matches(name.as_bytes(), black_box(NEAR_MISS));
             bencher.iter(|| black_box(names.iter().filter(matches).count()));
         });
     }

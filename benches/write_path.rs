@@ -24,7 +24,7 @@ use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
 const VALUE: &[u8] = &[b'x'; 100];
-const PATIENCE: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn request(words: &[&[u8]]) -> Request {
     let words: Vec<_> = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
@@ -64,7 +64,7 @@ async fn cluster(count: u16, folders: Option<&TempDir>) -> Vec<Node> {
         nodes.push(Node::assemble(config, parts).await.expect("a node starts"));
     }
     for node in &nodes {
-        tokio::time::timeout(PATIENCE, node.ready()).await.expect("ready in time");
+        tokio::time::timeout(READY_TIMEOUT, node.ready()).await.expect("ready in time");
     }
     let leader = nodes.iter().position(|node| node.status().raft.leader == Some(node.id()));
     nodes.swap(0, leader.expect("somebody leads"));
@@ -72,14 +72,14 @@ async fn cluster(count: u16, folders: Option<&TempDir>) -> Vec<Node> {
 }
 
 /// Runs `total` requests from `clients` tasks and gives the time.
-async fn run(node: &Node, clients: usize, total: u64, request: &Request) -> Duration {
-    let each = total.div_ceil(clients as u64);
-    let began = Instant::now();
+async fn time_write(node: &Node, clients: usize, total: u64, request: &Request) -> Duration {
+    let per_client = total.div_ceil(clients as u64);
+    let start = Instant::now();
     let tasks: Vec<_> = (0..clients)
         .map(|_| {
             let (node, request) = (node.clone(), request.clone());
             tokio::spawn(async move {
-                for _ in 0..each {
+                for _ in 0..per_client {
                     let replies = node.execute(vec![request.clone()]).await;
                     assert!(matches!(replies.first(), Some(Ok(Reply::Ok | Reply::Bulk(_)))));
                     black_box(replies);
@@ -90,30 +90,30 @@ async fn run(node: &Node, clients: usize, total: u64, request: &Request) -> Dura
     for task in tasks {
         task.await.expect("no client fails");
     }
-    began.elapsed()
+    start.elapsed()
 }
 
 fn bench(criterion: &mut Criterion) {
     let runtime = Runtime::new().expect("a runtime");
     for (count, is_durable) in [(1, false), (3, false), (1, true), (3, true)] {
         let folders = is_durable.then(|| TempDir::new().expect("a temporary folder"));
-        let kept = if is_durable { "-durable" } else { "" };
+        let suffix = if is_durable { "-durable" } else { "" };
         let nodes = runtime.block_on(cluster(count, folders.as_ref()));
         let set = request(&[b"SET", b"key", VALUE]);
         let get = request(&[b"GET", b"key"]);
-        runtime.block_on(run(&nodes[0], 1, 1, &set));
+        runtime.block_on(time_write(&nodes[0], 1, 1, &set));
         let roles = if count == 1 { &["leader"][..] } else { &["leader", "follower"][..] };
         for (role, node) in roles.iter().zip(&nodes) {
             for (name, request) in [("set", &set), ("get", &get)] {
                 let mut group =
-                    criterion.benchmark_group(format!("{count}-nodes{kept}/{role}/{name}"));
+                    criterion.benchmark_group(format!("{count}-nodes{suffix}/{role}/{name}"));
                 group.sample_size(10).measurement_time(Duration::from_secs(3));
                 group.throughput(Throughput::Elements(1));
                 for clients in [1, 64, 256] {
                     let id = BenchmarkId::from_parameter(clients);
                     group.bench_function(id, |bencher| {
                         bencher.iter_custom(|total| {
-                            runtime.block_on(run(node, clients, total, request))
+                            runtime.block_on(time_write(node, clients, total, request))
                         });
                     });
                 }

@@ -28,17 +28,17 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let db = node.db();
 
     let mut changes = db.subscribe::<()>(BOARD_CHANGES).await?;
-    let own = db.bound();
-    own.hset(BOARD, &name, "online").await?;
+    let bound = db.bound();
+    bound.hset(BOARD, &name, "online").await?;
 
     let mut lines = lines();
     loop {
         tokio::select! {
             _ = tokio::signal::ctrl_c() => break,
-            Some(doing) = lines.recv() => { own.hset(BOARD, &name, doing).await?; }
+            Some(status) = lines.recv() => { bound.hset(BOARD, &name, status).await?; }
             Some(_) = changes.next() => {
-                for (name, doing) in db.hgetall::<BTreeMap<String, String>>(BOARD).await? {
-                    print!("| {name}: {doing} ");
+                for (name, status) in db.hgetall::<BTreeMap<String, String>>(BOARD).await? {
+                    print!("| {name}: {status} ");
                 }
                 println!("|");
             }

@@ -11,10 +11,10 @@
 use quorate::{Config, Node};
 use tokio::sync::mpsc;
 
-const HERE: &str = "here";
+const ONLINE: &str = "here";
 const ROOM: &str = "room";
 /// Where the cluster itself tells of each change of those who are here.
-const HERE_CHANGES: &str = "__keyspace@0__:here";
+const ONLINE_CHANGES: &str = "__keyspace@0__:here";
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -24,18 +24,18 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let node = Node::builder().cluster("example-chat").config(config).start().await?;
     let db = node.db();
 
-    let mut room = db.subscribe::<String>([ROOM, HERE_CHANGES]).await?;
+    let mut room = db.subscribe::<String>([ROOM, ONLINE_CHANGES]).await?;
     println!("* {name} hears all; end with Ctrl-C");
-    db.bound().sadd(HERE, &name).await?;
+    db.bound().sadd(ONLINE, &name).await?;
 
     let mut lines = lines();
     loop {
         tokio::select! {
             _ = tokio::signal::ctrl_c() => break,
             Some(line) = lines.recv() => db.publish(ROOM, format!("{name}: {line}")).await?,
-            heard = room.next() => match heard {
-                Some(Ok(said)) if said.channel == ROOM => println!("{}", said.payload),
-                Some(Ok(_)) => println!("* here: {}", db.smembers::<Vec<String>>(HERE).await?.join(", ")),
+            received = room.next() => match received {
+                Some(Ok(message)) if message.channel == ROOM => println!("{}", message.payload),
+                Some(Ok(_)) => println!("* here: {}", db.smembers::<Vec<String>>(ONLINE).await?.join(", ")),
                 Some(Err(error)) => println!("* {error}"),
                 None => break,
             },

@@ -20,7 +20,7 @@ use crate::cli::arguments::{Arguments, Command};
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Has the allocator give memory back by itself: threads that rest would keep what they have freed.
-fn give_memory_back() {
+fn enable_background_purge() {
     #[cfg(all(feature = "jemalloc", not(windows)))]
     if let Err(error) = tikv_jemalloc_ctl::background_thread::write(true) {
         tracing::debug!(%error, "the allocator gives memory back only while there is work");
@@ -29,46 +29,54 @@ fn give_memory_back() {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let done = match arguments.command {
+    let result = match arguments.command {
         Some(Command::Admin(command)) => command.run(),
         Some(Command::Restore(restore)) => restore.run(),
         Some(Command::CheckConfig(flags)) => cli::settings::check_config(&flags.file)
             .and_then(|()| cli::answer(&format!("{}: ok\n", flags.file.display()))),
         Some(Command::Follow(flags)) if flags.url.is_none() => {
-            cli::follow::steer(&flags).and_then(|text| cli::answer(&text))
+            cli::follow::control(&flags).and_then(|text| cli::answer(&text))
         }
-        Some(Command::Follow(flags)) => log_to_stderr(INFO).and_then(|()| cli::follow::run(&flags)),
-        Some(Command::Dev(flags)) => log_to_stderr(WARN).and_then(|()| cli::dev::dev(&flags)),
-        Some(Command::Serve(flags)) => log_to_stderr(INFO).and_then(|()| cli::serve::serve(&flags)),
-        None => log_to_stderr(INFO).and_then(|()| cli::serve::serve(&arguments.serve)),
+        Some(Command::Follow(flags)) => {
+            log_to_stderr(INFO_FILTER).and_then(|()| cli::follow::run(&flags))
+        }
+        Some(Command::Dev(flags)) => {
+            log_to_stderr(WARN_FILTER).and_then(|()| cli::dev::dev(&flags))
+        }
+        Some(Command::Serve(flags)) => {
+            log_to_stderr(INFO_FILTER).and_then(|()| cli::serve::serve(&flags))
+        }
+        None => log_to_stderr(INFO_FILTER).and_then(|()| cli::serve::serve(&arguments.serve)),
     };
-    done.map_or_else(|failure| ExitCode::from(failure.report()), |()| ExitCode::SUCCESS)
+    result.map_or_else(|failure| ExitCode::from(failure.report()), |()| ExitCode::SUCCESS)
 }
 
 /// What `info` means: these tell much at that level that only their developers need. `openraft::raft` logs each call that
 /// meets a planned restart of the engine.
-const INFO: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
+const INFO_FILTER: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
 
 /// The default of `quorate dev`, whose few lines the logs of several nodes would bury.
-const WARN: &str = "warn,openraft=error,openraft::raft=off";
+const WARN_FILTER: &str = "warn,openraft=error,openraft::raft=off";
 
 /// Sends logs to standard error, filtered by `QUORATE_LOG` or else by `default`.
 fn log_to_stderr(default: &str) -> Result<(), Failure> {
     use tracing_subscriber::EnvFilter;
-    let wrong = |what: String| Failure::Usage(format!("QUORATE_LOG: {what}"));
+    let usage_error = |message: String| Failure::Usage(format!("QUORATE_LOG: {message}"));
     let filter = match std::env::var("QUORATE_LOG") {
         Ok(text) if text != "info" => {
-            EnvFilter::try_new(text).map_err(|error| wrong(error.to_string()))?
+            EnvFilter::try_new(text).map_err(|error| usage_error(error.to_string()))?
         }
-        Ok(_) => EnvFilter::new(INFO),
+        Ok(_) => EnvFilter::new(INFO_FILTER),
         Err(std::env::VarError::NotPresent) => EnvFilter::new(default),
-        Err(error @ std::env::VarError::NotUnicode(_)) => return Err(wrong(error.to_string())),
+        Err(error @ std::env::VarError::NotUnicode(_)) => {
+            return Err(usage_error(error.to_string()));
+        }
     };
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(io::stderr)
         .with_ansi(io::stderr().is_terminal())
         .init();
-    give_memory_back();
+    enable_background_purge();
     Ok(())
 }

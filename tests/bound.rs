@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Client(BufReader<TcpStream>);
 
@@ -23,12 +23,15 @@ impl Client {
 
     async fn line(&mut self) -> String {
         let mut line = String::new();
-        timeout(PATIENCE, self.0.read_line(&mut line)).await.expect("in time").expect("a line");
+        timeout(READY_TIMEOUT, self.0.read_line(&mut line))
+            .await
+            .expect("in time")
+            .expect("a line");
         line.trim_end().to_owned()
     }
 
     /// Sends one request; gives the reply on one line, its parts divided by spaces.
-    async fn ask(&mut self, request: &str) -> String {
+    async fn call(&mut self, request: &str) -> String {
         let sent = self.0.get_mut().write_all(format!("{request}\r\n").as_bytes()).await;
         sent.expect("an open connection");
         let first = self.line().await;
@@ -59,22 +62,22 @@ impl Client {
     }
 
     /// Asks until the answer is the expected one.
-    async fn until(&mut self, request: &str, expected: &str) {
-        let deadline = Instant::now() + PATIENCE;
+    async fn wait_for(&mut self, request: &str, expected: &str) {
+        let deadline = Instant::now() + READY_TIMEOUT;
         loop {
-            let found = self.ask(request).await;
-            if found == expected {
+            let reply = self.call(request).await;
+            if reply == expected {
                 return;
             }
-            assert!(Instant::now() < deadline, "{request}: {found} and not {expected}");
+            assert!(Instant::now() < deadline, "{request}: {reply} and not {expected}");
             sleep(Duration::from_millis(5)).await;
         }
     }
 }
 
-async fn open(bind: Vec<Bind>) -> (Node, Server) {
+async fn start_server(bind: Vec<Bind>) -> (Node, Server) {
     let node = Node::start(Config { bind, ..Config::default() }).await.expect("a node");
-    timeout(PATIENCE, node.ready()).await.expect("ready in time");
+    timeout(READY_TIMEOUT, node.ready()).await.expect("ready in time");
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
     let server = Server::bind(node.clone(), RespConfig { listen, ..RespConfig::default() }).await;
     let server = server.expect("a port");
@@ -82,10 +85,10 @@ async fn open(bind: Vec<Bind>) -> (Node, Server) {
 }
 
 #[tokio::test]
-async fn what_a_connection_has_bound_goes_with_it() {
-    let (node, server) = open(Vec::new()).await;
+async fn bound_state_is_removed_when_its_connection_closes() {
+    let (node, server) = start_server(Vec::new()).await;
     let mut watcher = Client::connect(server.address()).await;
-    let mut dies = Client::connect(server.address()).await;
+    let mut owner = Client::connect(server.address()).await;
     for (request, reply) in [
         ("SET free 1", "+OK"),
         ("INCRBY count 5", ":5"),
@@ -99,23 +102,23 @@ async fn what_a_connection_has_bound_goes_with_it() {
         ("QUORATE.BIND OFF", "+OK"),
         ("SET free-too 1", "+OK"),
     ] {
-        assert_eq!(dies.ask(request).await, reply, "{request}");
+        assert_eq!(owner.call(request).await, reply, "{request}");
     }
-    assert_eq!(watcher.ask("EXISTS free own h s of-node free-too").await, ":6");
-    drop(dies);
-    watcher.until("EXISTS own h s", ":0").await;
-    assert_eq!(watcher.ask("EXISTS free of-node free-too").await, ":3");
-    assert_eq!(watcher.ask("GET count").await, "5");
+    assert_eq!(watcher.call("EXISTS free own h s of-node free-too").await, ":6");
+    drop(owner);
+    watcher.wait_for("EXISTS own h s", ":0").await;
+    assert_eq!(watcher.call("EXISTS free of-node free-too").await, ":3");
+    assert_eq!(watcher.call("GET count").await, "5");
     server.shutdown().await;
     node.leave().await;
 }
 
 #[tokio::test]
 async fn a_transaction_and_a_pipeline_are_bound_too_and_a_killed_client_loses_them() {
-    let (node, server) = open(Vec::new()).await;
+    let (node, server) = start_server(Vec::new()).await;
     let mut watcher = Client::connect(server.address()).await;
-    let mut dies = Client::connect(server.address()).await;
-    let id = dies.ask("CLIENT ID").await.replace(':', "");
+    let mut owner = Client::connect(server.address()).await;
+    let id = owner.call("CLIENT ID").await.replace(':', "");
     for (request, reply) in [
         ("QUORATE.BIND ON CONNECTION", "+OK"),
         ("MULTI", "+OK"),
@@ -125,41 +128,44 @@ async fn a_transaction_and_a_pipeline_are_bound_too_and_a_killed_client_loses_th
         ("EXEC", "+OK +OK +OK"),
         ("QUORATE.BIND ON", "+OK"),
     ] {
-        assert_eq!(dies.ask(request).await, reply, "{request}");
+        assert_eq!(owner.call(request).await, reply, "{request}");
     }
     let mut pipeline = String::new();
     for number in 0..500 {
         pipeline.push_str(&format!("HSET h f{number} v\r\n"));
     }
-    dies.0.get_mut().write_all(pipeline.as_bytes()).await.unwrap();
+    owner.0.get_mut().write_all(pipeline.as_bytes()).await.unwrap();
     for _ in 0..500 {
-        assert_eq!(dies.line().await, ":1");
+        assert_eq!(owner.line().await, ":1");
     }
-    assert_eq!(watcher.ask("HLEN h").await, ":500");
-    assert_eq!(watcher.ask(&format!("CLIENT KILL ID {id}")).await, ":1");
-    watcher.until("EXISTS a h", ":0").await;
-    assert_eq!(watcher.ask("EXISTS b").await, ":1");
+    assert_eq!(watcher.call("HLEN h").await, ":500");
+    assert_eq!(watcher.call(&format!("CLIENT KILL ID {id}")).await, ":1");
+    watcher.wait_for("EXISTS a h", ":0").await;
+    assert_eq!(watcher.call("EXISTS b").await, ":1");
     server.shutdown().await;
     node.leave().await;
 }
 
 #[tokio::test]
-async fn patterns_and_notifications_work_for_clients_that_know_of_nothing() {
+async fn bind_patterns_and_notifications_work_for_unmodified_clients() {
     let rule = |key: &str, to| Bind { key: key.to_owned(), to };
     let rules = vec![rule("roomcaches", BindTo::Connection), rule("roomcount", BindTo::Connection)];
-    let (node, server) = open(rules).await;
+    let (node, server) = start_server(rules).await;
     let mut watcher = Client::connect(server.address()).await;
     let mut listener = Client::connect(server.address()).await;
-    assert_eq!(watcher.ask("CONFIG SET notify-keyspace-events KEA").await, "+OK");
-    assert_eq!(listener.ask("PSUBSCRIBE __keyspace@0__:*").await, "psubscribe __keyspace@0__:* :1");
+    assert_eq!(watcher.call("CONFIG SET notify-keyspace-events KEA").await, "+OK");
+    assert_eq!(
+        listener.call("PSUBSCRIBE __keyspace@0__:*").await,
+        "psubscribe __keyspace@0__:* :1"
+    );
     let mut driver = Client::connect(server.address()).await;
-    assert_eq!(driver.ask("HSET roomcaches room {}").await, ":1");
-    assert_eq!(driver.ask("HINCRBY roomcount process 3").await, ":3");
-    assert_eq!(watcher.ask("HSET roomcaches other {}").await, ":1");
+    assert_eq!(driver.call("HSET roomcaches room {}").await, ":1");
+    assert_eq!(driver.call("HINCRBY roomcount process 3").await, ":3");
+    assert_eq!(watcher.call("HSET roomcaches other {}").await, ":1");
     drop(driver);
-    watcher.until("HKEYS roomcaches", "other").await;
-    assert_eq!(watcher.ask("EXISTS roomcount").await, ":0");
-    let mut heard = Vec::new();
+    watcher.wait_for("HKEYS roomcaches", "other").await;
+    assert_eq!(watcher.call("EXISTS roomcount").await, ":0");
+    let mut events = Vec::new();
     for _ in 0..6 {
         assert_eq!(listener.line().await, "*4");
         let mut parts = Vec::new();
@@ -167,9 +173,9 @@ async fn patterns_and_notifications_work_for_clients_that_know_of_nothing() {
             let size = listener.line().await.trim_start_matches('$').parse().unwrap();
             parts.push(listener.bulk(size).await);
         }
-        heard.push(format!("{} {}", parts[2], parts[3]));
+        events.push(format!("{} {}", parts[2], parts[3]));
     }
-    heard.sort();
+    events.sort();
     let expected = [
         "__keyspace@0__:roomcaches hdel",
         "__keyspace@0__:roomcaches hset",
@@ -178,12 +184,12 @@ async fn patterns_and_notifications_work_for_clients_that_know_of_nothing() {
         "__keyspace@0__:roomcount hincrby",
         "__keyspace@0__:roomcount hincrby",
     ];
-    assert_eq!(heard, expected);
+    assert_eq!(events, expected);
     // What the watcher has written goes when the port closes.
     server.shutdown().await;
     let words = ["EXISTS".into(), "roomcaches".into()];
     let exists = quorate::command::Command::parse(&words).unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + READY_TIMEOUT;
     while node.command(exists.clone()).await.unwrap() != quorate::command::Reply::Integer(0) {
         assert!(Instant::now() < deadline, "it stays after the port is closed");
         sleep(Duration::from_millis(5)).await;

@@ -51,11 +51,11 @@ async fn start_as(network: &MemoryNetwork, number: u8, node: NodeId, secret: u8)
     let wire = Wire::new(move |to, message| {
         queues.push(to, message);
     });
-    let own = Own { cluster, node, generation: 1, address };
+    let local = Own { cluster, node, generation: 1, address };
     let facts = Facts::new(&name, address, State::Joining);
     let seeds = vec!["10.0.0.1:7400".to_owned()];
     let config = membership::Config::default();
-    let membership = Arc::new(Membership::start(config, own, wire, seeds, facts).await.unwrap());
+    let membership = Arc::new(Membership::start(config, local, wire, seeds, facts).await.unwrap());
     let receiving = Arc::clone(&membership);
     tokio::spawn(async move {
         while let Some(mut inbound) = incoming.accept().await {
@@ -76,21 +76,21 @@ fn alive(view: &View) -> Vec<NodeId> {
 
 impl Node {
     /// Waits until this node sees exactly these alive, and tells after how long.
-    async fn sees(&self, wanted: &[NodeId]) -> Duration {
+    async fn wait_for_alive(&self, expected: &[NodeId]) -> Duration {
         let before = tokio::time::Instant::now();
         let mut changes = self.membership.changes();
-        let seen = changes.wait_for(|view| alive(view) == wanted);
+        let seen = changes.wait_for(|view| alive(view) == expected);
         let is_seen = timeout(Duration::from_secs(10), seen).await.is_ok();
         assert!(is_seen, "{:#?}", self.membership.view());
         before.elapsed()
     }
 }
 
-async fn three(network: &MemoryNetwork) -> [Node; 3] {
+async fn start_three(network: &MemoryNetwork) -> [Node; 3] {
     let nodes =
         [start(network, 1, 1).await, start(network, 2, 1).await, start(network, 3, 1).await];
     for node in &nodes {
-        node.sees(&[id(1), id(2), id(3)]).await;
+        node.wait_for_alive(&[id(1), id(2), id(3)]).await;
     }
     nodes
 }
@@ -98,31 +98,31 @@ async fn three(network: &MemoryNetwork) -> [Node; 3] {
 #[tokio::test(start_paused = true)]
 async fn three_nodes_meet_and_a_killed_one_is_seen_dead_and_back() {
     let network = MemoryNetwork::new(1);
-    let [one, two, three] = three(&network).await;
+    let [one, two, three] = start_three(&network).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
     network.remove(three.transport.local_address());
     for node in [&one, &two] {
-        let after = node.sees(&[id(1), id(2)]).await;
-        assert!(after < Duration::from_secs(4), "{after:?}");
+        let elapsed = node.wait_for_alive(&[id(1), id(2)]).await;
+        assert!(elapsed < Duration::from_secs(4), "{elapsed:?}");
     }
-    let _again = start_as(&network, 3, id(33), 1).await;
-    one.sees(&[id(1), id(2), id(33)]).await;
+    let _restarted = start_as(&network, 3, id(33), 1).await;
+    one.wait_for_alive(&[id(1), id(2), id(33)]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leaver_is_seen_leaving() {
     let network = MemoryNetwork::new(1);
-    let [one, _two, three] = three(&network).await;
+    let [one, _two, three] = start_three(&network).await;
     three.membership.leave().await;
     three.transport.close("left").await;
-    one.sees(&[id(1), id(2)]).await;
+    one.wait_for_alive(&[id(1), id(2)]).await;
     assert_eq!(one.membership.view()[&id(3)].facts.state, State::Leaving);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_with_another_secret_is_not_seen() {
     let network = MemoryNetwork::new(1);
-    let [one, ..] = three(&network).await;
+    let [one, ..] = start_three(&network).await;
     let stranger = start(&network, 4, 9).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(stranger.membership.view().len(), 1);
@@ -132,12 +132,12 @@ async fn a_node_with_another_secret_is_not_seen() {
 #[tokio::test(start_paused = true)]
 async fn a_cut_node_comes_back_when_the_cut_is_healed() {
     let network = MemoryNetwork::new(1);
-    let [one, two, three] = three(&network).await;
+    let [one, two, three] = start_three(&network).await;
     network.isolate(address(3));
-    one.sees(&[id(1), id(2)]).await;
-    three.sees(&[id(3)]).await;
+    one.wait_for_alive(&[id(1), id(2)]).await;
+    three.wait_for_alive(&[id(3)]).await;
     network.heal();
     for node in [&one, &two, &three] {
-        node.sees(&[id(1), id(2), id(3)]).await;
+        node.wait_for_alive(&[id(1), id(2), id(3)]).await;
     }
 }

@@ -46,8 +46,8 @@ fn transactions(a: &mut Connection, b: &mut Connection) -> RedisResult<()> {
     assert_eq!(pipe.query::<(i64, i64)>(a)?, (2, 2));
     redis::cmd("WATCH").arg(key("t")).exec(a)?;
     let _: () = Commands::set(b, key("t"), "changed")?;
-    let lost: Option<Vec<Value>> = redis::pipe().atomic().set(key("t"), "mine").query(a)?;
-    assert_eq!(lost, None);
+    let aborted: Option<Vec<Value>> = redis::pipe().atomic().set(key("t"), "mine").query(a)?;
+    assert_eq!(aborted, None);
     let error = Commands::incr::<_, _, i64>(a, key("t"), 1).err();
     assert!(error.is_some_and(|error| error.kind() != ErrorKind::Io), "INCR of a text is refused");
     Ok(())

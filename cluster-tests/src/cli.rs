@@ -14,7 +14,7 @@ use crate::check::{self, report};
 use crate::compat::Compat;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
-use crate::harness::network::{self, Entered};
+use crate::harness::network::{self, EnterResult};
 use crate::harness::process::{Cluster, Node, RedisServer, redis_server, until_signal};
 use crate::scenario::{Scenario, bound};
 #[cfg(target_os = "linux")]
@@ -33,7 +33,7 @@ enum Verb {
         #[command(subcommand)]
         other: Option<Sim>,
         #[command(flatten)]
-        line: sim::Line,
+        line: sim::SimArgs,
     },
     /// Runs real processes under one family of faults, and judges what their clients saw
     #[command(args_conflicts_with_subcommands = true)]
@@ -57,22 +57,22 @@ enum Verb {
     /// One seed in this process; a part of `sim`
     #[command(hide = true)]
     #[cfg(target_os = "linux")]
-    SimSeed(sim::SeedLine),
+    SimSeed(sim::SeedArgs),
     /// The program with a node inside
     #[command(hide = true)]
     Embedded(embedded::Line),
     /// A client that binds state and holds it; a part of `scenario bound`
     #[command(hide = true)]
-    Hold(bound::HoldLine),
+    Hold(bound::HoldArgs),
 }
 
 #[derive(Debug, Subcommand)]
 #[cfg(target_os = "linux")]
 enum Sim {
     /// Repeats a seed, and prints what happens
-    Replay(sim::ReplayLine),
+    Replay(sim::ReplayArgs),
     /// Plants known bugs in a copy of the sources, and counts the seeds that it takes to catch each
-    Mutants(sim::mutants::Line),
+    Mutants(sim::mutants::MutantsArgs),
     /// Checks the formal models with spin
     Model {
         /// Only the checks whose line has this word
@@ -110,7 +110,7 @@ struct WithLine {
 }
 
 /// Replaces an earlier name of a verb by the words that it stands for.
-fn resolve(mut words: Vec<OsString>) -> Vec<OsString> {
+fn expand_alias(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut rows = ALIASES.lines().filter(|row| !row.starts_with('#')).map(str::split_whitespace);
     if let Some(row) =
         rows.find(|row| words.get(1).is_some_and(|word| row.clone().next() == word.to_str()))
@@ -123,7 +123,7 @@ fn resolve(mut words: Vec<OsString>) -> Vec<OsString> {
 /// Does what the command line asks for.
 #[must_use]
 pub fn main() -> ExitCode {
-    run(Verb::parse_from(resolve(std::env::args_os().collect()))).unwrap_or_else(|failure| {
+    run(Verb::parse_from(expand_alias(std::env::args_os().collect()))).unwrap_or_else(|failure| {
         eprintln!("cluster-tests: {failure}");
         ExitCode::FAILURE
     })
@@ -147,13 +147,13 @@ fn run(verb: Verb) -> Outcome<ExitCode> {
         Verb::Sim { other: Some(Sim::Mutants(line)), .. } => sim::mutants::run(&line).map(passed),
         #[cfg(target_os = "linux")]
         Verb::Sim { other: Some(Sim::Model { word }), .. } => {
-            crate::harness::process::suite("sim", &["model".into(), word.unwrap_or_default()])
+            crate::harness::process::exec_suite("sim", &["model".into(), word.unwrap_or_default()])
         }
         Verb::Jepsen { other: None, line } => block_on(jepsen::run(&line)),
         Verb::Jepsen { other: Some(Jepsen::Soak(line)), .. } => block_on(jepsen::soak(&line)),
         Verb::Jepsen { other: Some(Jepsen::Check(line)), .. } => check::run_program(&line),
         Verb::Jepsen { other: Some(Jepsen::Report(line)), .. } => report::run(&line).map(passed),
-        Verb::Scenario(scenario) => block_on(play(&scenario)),
+        Verb::Scenario(scenario) => block_on(run_scenario(&scenario)),
         Verb::Compat(compat) => block_on(compat.run()),
         Verb::Bench(bench) => block_on(until_signal(bench.run())),
         Verb::With(line) => block_on(until_signal(with_servers(&line))),
@@ -163,16 +163,18 @@ fn run(verb: Verb) -> Outcome<ExitCode> {
 }
 
 /// Plays a scenario, in network namespaces if it needs them.
-async fn play(scenario: &Scenario) -> Outcome<ExitCode> {
-    let mut inside = None;
+async fn run_scenario(scenario: &Scenario) -> Outcome<ExitCode> {
+    let mut namespace = None;
     if let Some(part) = scenario.needs_network() {
         match network::enter()? {
-            Entered::Inside(network) => inside = Some(network),
-            Entered::Ended(code) => return Ok(code),
-            Entered::Missing(reason) => figures::left_out(format!("{part}, because {reason}")),
+            EnterResult::Inside(network) => namespace = Some(network),
+            EnterResult::Exited(code) => return Ok(code),
+            EnterResult::Unsupported(reason) => {
+                figures::skipped(format!("{part}, because {reason}"))
+            }
         }
     }
-    until_signal(Box::pin(scenario.run(inside))).await
+    until_signal(Box::pin(scenario.run(namespace))).await
 }
 
 async fn with_servers(line: &WithLine) -> Outcome<ExitCode> {
@@ -185,10 +187,10 @@ async fn with_servers(line: &WithLine) -> Outcome<ExitCode> {
         return run_command(line, &[("FLAVOUR", "redis".into()), ("RESP", address)]).await;
     }
     let config = line.config.as_ref().map(std::path::absolute).transpose()?;
-    let at_once = if line.first_leads { 1 } else { line.nodes };
-    let mut cluster = Cluster::start_with(at_once, |_, options, _| {
+    let initial_nodes = if line.first_leads { 1 } else { line.nodes };
+    let mut cluster = Cluster::start_with(initial_nodes, |_, options, _| {
         let config = config.iter().flat_map(|file| ["--config".into(), file.display().to_string()]);
-        options.more.extend(config);
+        options.extra_args.extend(config);
         Ok(())
     })
     .await?;
@@ -196,22 +198,22 @@ async fn with_servers(line: &WithLine) -> Outcome<ExitCode> {
         cluster.join().await?;
     }
     if line.first_leads {
-        cluster.votes().await?;
+        cluster.wait_for_voters().await?;
     }
-    let each =
+    let list_of =
         |field: fn(&Node) -> String| list(&cluster.nodes.iter().map(field).collect::<Vec<_>>());
     let environment = [
         ("FLAVOUR", "quorate".to_owned()),
-        ("RESP", each(|node| node.resp.to_string())),
-        ("HTTP", each(|node| node.http.to_string())),
-        ("PIDS", each(|node| node.process.pid().to_string())),
+        ("RESP", list_of(|node| node.resp.to_string())),
+        ("HTTP", list_of(|node| node.http.to_string())),
+        ("PIDS", list_of(|node| node.process.pid().to_string())),
         ("LEADER", cluster.leader().await?.to_string()),
         ("PROGRAM", cluster.program.display().to_string()),
     ];
     let code = run_command(line, &environment).await?;
     if code != ExitCode::SUCCESS {
         for node in &cluster.nodes {
-            eprintln!("{}", node.process.log_end());
+            eprintln!("{}", node.process.log_tail());
         }
     }
     Ok(code)
@@ -249,7 +251,8 @@ mod tests {
         Verb::command().debug_assert();
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
         for name in ALIASES.lines().skip(1).filter_map(|row| row.split(' ').next()) {
-            let parsed = Verb::try_parse_from(resolve(vec!["cluster-tests".into(), name.into()]));
+            let parsed =
+                Verb::try_parse_from(expand_alias(vec!["cluster-tests".into(), name.into()]));
             let kind = parsed.err().map(|error| error.kind());
             assert!(
                 matches!(kind, None | Some(ErrorKind::MissingRequiredArgument)),

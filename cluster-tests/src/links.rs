@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
+fn collect_pages(folder: &Path, pages: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("a folder") {
         let path = entry.expect("an entry").path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if path.is_dir() && !name.starts_with('.') && name != "target" && name != "node_modules" {
-            pages(&path, found);
+            collect_pages(&path, pages);
         } else if name.ends_with(".md") {
-            found.push(path);
+            pages.push(path);
         }
     }
 }
@@ -34,31 +34,31 @@ fn anchors(text: &str) -> BTreeSet<String> {
 }
 
 /// Gives the links of `text` that lead nowhere; `read` gives the text of a file beside the page.
-fn broken(text: &str, read: impl Fn(&str) -> Option<String>) -> Vec<&str> {
+fn broken_links(text: &str, read: impl Fn(&str) -> Option<String>) -> Vec<&str> {
     let links = prose(text).flat_map(|line| line.split("](").skip(1));
     let links = links.filter_map(|rest| rest.split(')').next());
-    let leads = |link: &&str| {
+    let resolves = |link: &&str| {
         let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
         let target = if file.is_empty() { Some(text.to_owned()) } else { read(file) };
         target.is_some_and(|target| anchor.is_empty() || anchors(&target).contains(anchor))
     };
-    links.filter(|link| !link.contains("://") && !leads(link)).collect()
+    links.filter(|link| !link.contains("://") && !resolves(link)).collect()
 }
 
 #[test]
-fn every_link_of_the_pages_leads_somewhere() {
+fn no_page_has_a_broken_link() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut all = Vec::new();
-    pages(&root, &mut all);
+    collect_pages(&root, &mut all);
     assert!(all.len() > 20, "{all:?}");
     for page in all {
         let text = std::fs::read_to_string(&page).expect("a page");
-        let beside = |file: &str| {
+        let read_relative = |file: &str| {
             let path = page.parent()?.join(file);
             // A folder or a picture has no headings.
             path.exists().then(|| std::fs::read_to_string(path).unwrap_or_default())
         };
-        assert_eq!(broken(&text, beside), [""; 0], "{}", page.display());
+        assert_eq!(broken_links(&text, read_relative), [""; 0], "{}", page.display());
     }
 }
 
@@ -66,5 +66,5 @@ fn every_link_of_the_pages_leads_somewhere() {
 fn a_link_without_its_file_or_heading_is_found() {
     let text = "# Here\n[a](#here) [b](#there) [c](x.md#what-it-is-1) [d](y.md)\n```\n[e](z.md)\n```\n[f](x.md#no)";
     let read = |file: &str| (file == "x.md").then(|| "## What it *is*: 1\n".to_owned());
-    assert_eq!(broken(text, read), ["#there", "y.md", "x.md#no"]);
+    assert_eq!(broken_links(text, read), ["#there", "y.md", "x.md#no"]);
 }

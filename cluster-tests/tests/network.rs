@@ -10,18 +10,18 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use cluster_tests::harness::chance::Chance;
 use cluster_tests::harness::failure::{Failure, Outcome};
-use cluster_tests::harness::network::{self, Cut, Entered, Link, Network};
+use cluster_tests::harness::network::{self, Cut, EnterResult, Link, Network};
+use cluster_tests::harness::rng::Rng;
 use cluster_tests::jepsen::nemesis::{Abilities, Ability};
 use tokio::time::{Instant, sleep};
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let mut network = match network::enter() {
-        Ok(Entered::Inside(network)) => network,
-        Ok(Entered::Ended(code)) => return code,
-        Ok(Entered::Missing(reason)) => {
+        Ok(EnterResult::Inside(network)) => network,
+        Ok(EnterResult::Exited(code)) => return code,
+        Ok(EnterResult::Unsupported(reason)) => {
             println!("left out: cuts and bad links, because {reason}");
             return ExitCode::SUCCESS;
         }
@@ -43,45 +43,45 @@ async fn tests(network: &mut Network) -> Outcome {
     for slot in 1..=3 {
         network.add(slot)?;
     }
-    cuts(network).await?;
+    check_cuts(network).await?;
     println!("cuts: as told on the bridge");
-    if let Err(reason) = Abilities::probe(None).of(Ability::Tun) {
+    if let Err(reason) = Abilities::probe(None).get(Ability::Tun) {
         println!("left out: bad links, because TUN devices are missing: {reason}");
         return Ok(());
     }
-    network.switch(&mut Chance::new(Some(3)))?;
-    network.detour(true)?;
-    cuts(network).await?;
+    network.switch(&mut Rng::new(Some(3)))?;
+    network.use_switch(true)?;
+    check_cuts(network).await?;
     println!("cuts: as told on the switch");
-    links(network).await?;
-    network.detour(false)?;
-    cuts(network).await
+    check_link_faults(network).await?;
+    network.use_switch(false)?;
+    check_cuts(network).await
 }
 
-fn holds(is_so: bool, text: impl Into<String>) -> Outcome {
-    if is_so { Ok(()) } else { Err(Failure::new(text)) }
+fn require(condition: bool, text: impl Into<String>) -> Outcome {
+    if condition { Ok(()) } else { Err(Failure::new(text)) }
 }
 
 /// Each cut is there in its direction, and gone afterwards.
-async fn cuts(network: &Network) -> Outcome {
+async fn check_cuts(network: &Network) -> Outcome {
     let all = network.pairs();
     for cuts in [BTreeSet::from([(1, 2), (3, 1)]), network::isolate(2, &[1, 3]), BTreeSet::new()] {
         network.cut(&cuts)?;
-        holds(network.cuts()? == cuts, format!("{cuts:?} are not listed"))?;
-        let heard = network.probes().heard(&cuts).await;
+        require(network.cuts()? == cuts, format!("{cuts:?} are not listed"))?;
+        let passed = network.probes().reachable(&cuts).await;
         let expected: BTreeSet<Cut> = all.difference(&cuts).copied().collect();
-        holds(heard == expected, format!("with {cuts:?} cut, packets arrive on {heard:?}"))?;
+        require(passed == expected, format!("with {cuts:?} cut, packets arrive on {passed:?}"))?;
     }
     Ok(())
 }
 
 /// A thousand packets of a length from one place to another, and what has arrived.
-struct Line {
+struct LinkProbe {
     from: UdpSocket,
     to: UdpSocket,
 }
 
-impl Line {
+impl LinkProbe {
     fn new(from: Option<usize>, to: usize) -> Outcome<Self> {
         let bind = || {
             let socket = UdpSocket::bind("0.0.0.0:0")?;
@@ -95,7 +95,7 @@ impl Line {
     }
 
     /// Gives the numbers of the packets that arrived, in their order, and `None` for one that was changed.
-    async fn thousand(&self, length: usize) -> Vec<Option<u64>> {
+    async fn measure(&self, length: usize) -> Vec<Option<u64>> {
         let mut arrived = Vec::new();
         for batch in 0..50_u64 {
             for number in 20 * batch..20 * (batch + 1) {
@@ -138,35 +138,35 @@ fn packet(number: u64, length: usize) -> Vec<u8> {
 }
 
 /// Each fault is measured as often as told, in its direction only, and never by the test's own clients.
-async fn links(network: &Network) -> Outcome {
-    let switch = network.switch(&mut Chance::new(Some(3)))?;
-    let line = Line::new(Some(1), 2)?;
-    let back = Line::new(Some(2), 1)?;
-    let client = Line::new(None, 2)?;
+async fn check_link_faults(network: &Network) -> Outcome {
+    let switch = network.switch(&mut Rng::new(Some(3)))?;
+    let forward = LinkProbe::new(Some(1), 2)?;
+    let back = LinkProbe::new(Some(2), 1)?;
+    let client = LinkProbe::new(None, 2)?;
     let set = |link: Link| switch.set(BTreeMap::from([((1, 2), link)]));
-    let whole = |arrived: &[Option<u64>]| (960..=1000).contains(&arrived.len());
+    let is_complete = |arrived: &[Option<u64>]| (960..=1000).contains(&arrived.len());
 
     set(Link::default());
-    let arrived = line.thousand(100).await;
-    holds(whole(&arrived), format!("a good link passes {}", arrived.len()))?;
+    let arrived = forward.measure(100).await;
+    require(is_complete(&arrived), format!("a good link passes {}", arrived.len()))?;
 
     set(Link { loss: 250, ..Link::default() });
-    let count = line.thousand(100).await.len();
-    holds((600..900).contains(&count), format!("with a loss of 25 % {count} arrive"))?;
+    let count = forward.measure(100).await.len();
+    require((600..900).contains(&count), format!("with a loss of 25 % {count} arrive"))?;
     for (name, other) in [("the other way", &back), ("a client", &client)] {
-        let arrived = other.thousand(100).await;
-        holds(whole(&arrived), format!("{name}: {} arrive", arrived.len()))?;
+        let arrived = other.measure(100).await;
+        require(is_complete(&arrived), format!("{name}: {} arrive", arrived.len()))?;
     }
 
     set(Link { duplicate: 250, ..Link::default() });
-    let count = line.thousand(100).await.len();
-    holds((1100..1400).contains(&count), format!("with 25 % twice {count} arrive"))?;
+    let count = forward.measure(100).await.len();
+    require((1100..1400).contains(&count), format!("with 25 % twice {count} arrive"))?;
 
     set(Link { corrupt: 250, ..Link::default() });
-    let arrived = line.thousand(100).await;
+    let arrived = forward.measure(100).await;
     let changed = arrived.iter().filter(|number| number.is_none()).count();
     let text = format!("with 25 % corrupt {changed} of {} are", arrived.len());
-    holds(whole(&arrived) && (150..350).contains(&changed), text)?;
+    require(is_complete(&arrived) && (150..350).contains(&changed), text)?;
 
     for link in [
         Link { reorder: 250, ..Link::default() },
@@ -177,19 +177,22 @@ async fn links(network: &Network) -> Outcome {
         },
     ] {
         set(link);
-        let arrived = line.thousand(100).await;
+        let arrived = forward.measure(100).await;
         let overtaken = arrived.windows(2).filter(|pair| pair.first() > pair.last()).count();
         let text = format!("{link:?}: {overtaken} of {} overtaken", arrived.len());
-        holds(whole(&arrived) && overtaken > 20, text)?;
+        require(is_complete(&arrived) && overtaken > 20, text)?;
     }
 
-    set(Link { hole: Some(600), ..Link::default() });
-    let (short, long) = (line.thousand(500).await, line.thousand(700).await);
-    holds(whole(&short) && long.is_empty(), format!("hole: {} and {}", short.len(), long.len()))?;
+    set(Link { mtu: Some(600), ..Link::default() });
+    let (short, long) = (forward.measure(500).await, forward.measure(700).await);
+    require(
+        is_complete(&short) && long.is_empty(),
+        format!("hole: {} and {}", short.len(), long.len()),
+    )?;
 
     set(Link { rate: Some(20_000), ..Link::default() });
-    let count = line.thousand(1000).await.len();
-    holds((5..500).contains(&count), format!("a slow link passes {count}"))?;
+    let count = forward.measure(1000).await.len();
+    require((5..500).contains(&count), format!("a slow link passes {count}"))?;
     switch.set(BTreeMap::new());
     println!("links: {:?}", switch.tally());
     Ok(())

@@ -18,56 +18,56 @@ use cluster_tests::harness::reply::Reply;
 const STEPS_MIN: usize = 3000;
 
 /// Words that choose tests, from the command line.
-struct Choice {
-    words: Vec<String>,
+struct TestFilter {
+    patterns: Vec<String>,
     exact: bool,
     list: bool,
 }
 
-impl Choice {
+impl TestFilter {
     fn from_arguments() -> Self {
-        let mut choice = Self { words: Vec::new(), exact: false, list: false };
+        let mut filter = Self { patterns: Vec::new(), exact: false, list: false };
         let mut arguments = std::env::args().skip(1);
         while let Some(argument) = arguments.next() {
             match argument.as_str() {
-                "--exact" => choice.exact = true,
-                "--list" => choice.list = true,
+                "--exact" => filter.exact = true,
+                "--list" => filter.list = true,
                 "--test-threads" | "--format" | "--color" | "--skip" => drop(arguments.next()),
                 word if word.starts_with('-') => {}
-                word => choice.words.push(word.to_owned()),
+                word => filter.patterns.push(word.to_owned()),
             }
         }
-        choice
+        filter
     }
 
-    fn has(&self, name: &str) -> bool {
-        let fits =
+    fn matches(&self, name: &str) -> bool {
+        let is_match =
             |word: &String| if self.exact { name == word } else { name.contains(word.as_str()) };
-        self.words.is_empty() || self.words.iter().any(fits)
+        self.patterns.is_empty() || self.patterns.iter().any(is_match)
     }
 }
 
 struct Report {
-    choice: Choice,
+    filter: TestFilter,
     passed: usize,
     failed: Vec<String>,
-    left_out: usize,
+    filtered_out: usize,
 }
 
 impl Report {
-    fn wanted<'a>(&mut self, target: &str, scripts: &[&'a Script]) -> Vec<(String, &'a Script)> {
-        let mut wanted = Vec::new();
+    fn select<'a>(&mut self, target: &str, scripts: &[&'a Script]) -> Vec<(String, &'a Script)> {
+        let mut selected = Vec::new();
         for script in scripts {
             let name = format!("{target}::{}", script.name);
-            if !self.choice.has(&name) {
-                self.left_out += 1;
-            } else if self.choice.list {
+            if !self.filter.matches(&name) {
+                self.filtered_out += 1;
+            } else if self.filter.list {
                 println!("{name}: test");
             } else {
-                wanted.push((name, *script));
+                selected.push((name, *script));
             }
         }
-        wanted
+        selected
     }
 
     fn add(&mut self, name: &str, outcome: &Outcome<usize>) {
@@ -83,8 +83,8 @@ impl Report {
         }
     }
 
-    fn end(&self) -> ExitCode {
-        if self.choice.list {
+    fn finish(&self) -> ExitCode {
+        if self.filter.list {
             return ExitCode::SUCCESS;
         }
         let verdict = if self.failed.is_empty() { "ok" } else { "FAILED" };
@@ -92,7 +92,7 @@ impl Report {
             "\ntest result: {verdict}. {} passed; {} failed; 0 ignored; 0 measured; {} filtered out\n",
             self.passed,
             self.failed.len(),
-            self.left_out
+            self.filtered_out
         );
         if self.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
@@ -101,20 +101,20 @@ impl Report {
 fn on_keyspace(report: &mut Report, scripts: &[&Script]) {
     let scripts: Vec<&Script> =
         scripts.iter().copied().filter(|script| script.on_keyspace).collect();
-    for (name, script) in report.wanted("keyspace", &scripts) {
+    for (name, script) in report.select("keyspace", &scripts) {
         report.add(&name, &script::run_on_keyspace(script));
     }
 }
 
 async fn on_redis(report: &mut Report, scripts: &[&Script]) {
-    let wanted = report.wanted("redis", scripts);
-    if wanted.is_empty() {
+    let selected = report.select("redis", scripts);
+    if selected.is_empty() {
         return;
     }
     let Some(program) = redis_server() else {
         println!(
             "left out: {} scripts on the reference, because no redis-server is in the search path",
-            wanted.len()
+            selected.len()
         );
         return;
     };
@@ -123,9 +123,9 @@ async fn on_redis(report: &mut Report, scripts: &[&Script]) {
         Err(failure) => return report.add("redis", &Err(failure)),
     };
     let target = Target { flavour: Flavour::Redis, nodes: vec![server.address], first: 0 };
-    for (name, script) in wanted {
+    for (name, script) in selected {
         if let Some(command) = &script.needs {
-            match knows(server.address, command).await {
+            match supports_command(server.address, command).await {
                 Ok(true) => {}
                 Ok(false) => {
                     println!("left out: {name}, because this redis-server has no {command}");
@@ -142,7 +142,7 @@ async fn on_redis(report: &mut Report, scripts: &[&Script]) {
 }
 
 /// Tells whether a server has a command.
-async fn knows(address: SocketAddr, command: &str) -> Outcome<bool> {
+async fn supports_command(address: SocketAddr, command: &str) -> Outcome<bool> {
     let reply = Client::connect(address).await?.ask(&format!("COMMAND INFO {command}")).await?;
     let Reply::Array(rows) = reply else { return Ok(false) };
     Ok(rows.iter().all(|row| matches!(row, Reply::Array(_))))
@@ -151,7 +151,7 @@ async fn knows(address: SocketAddr, command: &str) -> Outcome<bool> {
 /// Runs the scripts through each of three nodes, each time on another cluster, and all at once: most of the time they wait.
 async fn on_clusters(report: &mut Report, scripts: &[&Script]) {
     let [one, two, three] =
-        [1, 2, 3].map(|node| report.wanted(&format!("cluster::node{node}"), scripts));
+        [1, 2, 3].map(|node| report.select(&format!("cluster::node{node}"), scripts));
     let all = tokio::join!(through_node(0, one), through_node(1, two), through_node(2, three));
     for (name, outcome) in all.0.into_iter().chain(all.1).chain(all.2) {
         report.add(&name, &outcome);
@@ -160,9 +160,9 @@ async fn on_clusters(report: &mut Report, scripts: &[&Script]) {
 
 async fn through_node(
     first: usize,
-    wanted: Vec<(String, &Script)>,
+    selected: Vec<(String, &Script)>,
 ) -> Vec<(String, Outcome<usize>)> {
-    if wanted.is_empty() {
+    if selected.is_empty() {
         return Vec::new();
     }
     let cluster = match Cluster::start(3).await {
@@ -171,15 +171,19 @@ async fn through_node(
     };
     let target = Target { flavour: Flavour::Quorate, nodes: cluster.resp(), first };
     let mut outcomes = Vec::new();
-    for (name, script) in wanted {
+    for (name, script) in selected {
         outcomes.push((name, script::run(script, &target).await));
     }
     outcomes
 }
 
 fn main() -> ExitCode {
-    let mut report =
-        Report { choice: Choice::from_arguments(), passed: 0, failed: Vec::new(), left_out: 0 };
+    let mut report = Report {
+        filter: TestFilter::from_arguments(),
+        passed: 0,
+        failed: Vec::new(),
+        filtered_out: 0,
+    };
     let scripts = match script::load_all(&script::folder()) {
         Ok(scripts) => scripts,
         Err(failure) => {
@@ -203,5 +207,5 @@ fn main() -> ExitCode {
         on_redis(&mut report, &scripts).await;
         on_clusters(&mut report, &scripts).await;
     });
-    report.end()
+    report.finish()
 }

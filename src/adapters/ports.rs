@@ -16,9 +16,9 @@ use crate::node::{Config, Node};
 use crate::time::beat;
 
 /// How often a process tries to bind a port that is in use.
-const RETRY: Duration = Duration::from_millis(200);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a port may be in use without a member that announces it. Gossip needs a few rounds.
-const ANNOUNCED_WITHIN: Duration = Duration::from_secs(5);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The ports that an embedded node opens. By default there are none.
 ///
@@ -130,7 +130,7 @@ impl Ports {
                     Port::Http(_) => node.set_http_address(address),
                     Port::Resp(_) => node.set_redis_address(address),
                 }
-                tokio::spawn(port.keep(node.clone(), server));
+                tokio::spawn(port.serve(node.clone(), server));
             }
             Ok(())
         })
@@ -249,7 +249,7 @@ impl Port {
     }
 
     /// Serves the port, as soon as it is free, until the node ends.
-    async fn keep(self, node: Node, server: Option<Server>) {
+    async fn serve(self, node: Node, server: Option<Server>) {
         let server = match server {
             Some(server) => server,
             None => tokio::select! {
@@ -277,14 +277,14 @@ impl Port {
         let (name, address) = (self.name(), self.address());
         let (mut announced_at, mut is_logged) = (Instant::now(), false);
         loop {
-            beat::next(RETRY).await;
+            beat::next(BIND_RETRY_INTERVAL).await;
             let problem = match self.bind(node).await {
                 Ok(Some(server)) => return server,
                 Ok(None) if self.is_announced(node) => {
                     (announced_at, is_logged) = (Instant::now(), false);
                     continue;
                 }
-                Ok(None) if announced_at.elapsed() < ANNOUNCED_WITHIN => continue,
+                Ok(None) if announced_at.elapsed() < ANNOUNCE_TIMEOUT => continue,
                 Ok(None) => format!(
                     "the {name} port {address} is in use, and no process of this cluster says that it has it: clients of that port \
                      reach another program. Choose another port"
@@ -300,11 +300,13 @@ impl Port {
     /// Tells whether a living member on this machine announces the port.
     fn is_announced(&self, node: &Node) -> bool {
         match self {
-            Self::Http(config) => node.is_announced_here(|facts| facts.http, config.listen.port()),
+            Self::Http(config) => {
+                node.is_announced_locally(|facts| facts.http, config.listen.port())
+            }
             Self::Resp(config) => {
                 let advertised = config.advertise.filter(|address| address.port() != 0);
                 let port = advertised.unwrap_or(config.listen).port();
-                node.is_announced_here(|facts| facts.resp, port)
+                node.is_announced_locally(|facts| facts.resp, port)
             }
         }
     }
@@ -319,7 +321,7 @@ mod tests {
     use super::*;
     use crate::transport::Secret;
 
-    const ANY: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+    const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
     async fn start(folder: &tempfile::TempDir, seed: Option<&Node>) -> Node {
         let mut config = Config::default();
@@ -335,9 +337,9 @@ mod tests {
         Extended { base: base.unwrap(), extension: E::default() }
     }
 
-    async fn until(holds: impl AsyncFn() -> bool) {
+    async fn wait_until(condition: impl AsyncFn() -> bool) {
         let wait = async {
-            while !holds().await {
+            while !condition().await {
                 sleep(Duration::from_millis(20)).await;
             }
         };
@@ -371,7 +373,7 @@ mod tests {
     async fn second_node_waits_for_the_ports_and_takes_them_over() {
         let folder = tempfile::tempdir().unwrap();
         let first = start(&folder, None).await;
-        Ports::default().http(ANY).redis(ANY).open(&first).await.unwrap();
+        Ports::default().http(ANY_PORT).redis(ANY_PORT).open(&first).await.unwrap();
         let (http, redis) = (first.http_address().unwrap(), first.redis_address().unwrap());
         let second = start(&folder, Some(&first)).await;
         let ports = Ports::default().http(http).redis(redis);
@@ -380,22 +382,23 @@ mod tests {
         assert_eq!(served_by(http).await, Some(first.id().to_string()));
         assert_eq!(reply(redis, &["INCR visits"]).await.unwrap(), ":1");
         for port in [Port::Http(table(ports.http)), Port::Resp(table(ports.resp))] {
-            until(async || port.is_announced(&second)).await;
+            wait_until(async || port.is_announced(&second)).await;
         }
 
         first.leave().await;
-        until(async || served_by(http).await == Some(second.id().to_string())).await;
-        until(async || reply(redis, &["EXISTS visits"]).await.is_some_and(|it| it == ":1")).await;
+        wait_until(async || served_by(http).await == Some(second.id().to_string())).await;
+        wait_until(async || reply(redis, &["EXISTS visits"]).await.is_some_and(|it| it == ":1"))
+            .await;
         second.leave().await;
-        until(async || [http, redis].iter().all(|it| std::net::TcpListener::bind(it).is_ok()))
+        wait_until(async || [http, redis].iter().all(|it| std::net::TcpListener::bind(it).is_ok()))
             .await;
     }
 
     #[tokio::test]
-    async fn port_of_another_program_is_not_taken_for_one_of_the_cluster() {
+    async fn port_held_by_another_program_is_not_announced() {
         let folder = tempfile::tempdir().unwrap();
         let node = start(&folder, None).await;
-        let other = std::net::TcpListener::bind(ANY).unwrap();
+        let other = std::net::TcpListener::bind(ANY_PORT).unwrap();
         let ports = Ports::default().redis(other.local_addr().unwrap());
         ports.open(&node).await.unwrap();
         assert!(!Port::Resp(table(ports.resp)).is_announced(&node));
@@ -418,18 +421,18 @@ mod tests {
     }
 
     #[test]
-    fn only_a_table_that_is_there_opens_its_port_and_mistakes_are_named() {
+    fn config_table_enables_its_port_and_errors_name_the_cause() {
         assert_eq!(Ports::read("").unwrap().1, Ports::default());
         let (_, ports) = Ports::read("[http]\nlisten = \"127.0.0.1:0\"").unwrap();
-        assert_eq!(ports, Ports::default().http(ANY));
+        assert_eq!(ports, Ports::default().http(ANY_PORT));
         let unknown = Ports::read("[resp]\nprot = 1").unwrap_err().to_string();
         assert!(unknown.starts_with("line 2: unknown field `prot`"), "{unknown}");
-        for (text, named) in [
+        for (text, expected) in [
             ("[resp]\nlisten = \"0.0.0.0:0\"", "there is no password"),
             ("[http]\npassword_file = \"no/such/file\"", "http.password_file no/such/file"),
         ] {
             let error = Ports::read(text).unwrap().1.check().unwrap_err().to_string();
-            assert!(error.contains(named), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

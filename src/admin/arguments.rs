@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::ids::Label;
 
-const CHOICE: &str = "Without --http, --url or --cluster, this asks the fleet of QUORATE_URL. Without that variable it asks \
+const NODE_SELECTION_HELP: &str = "Without --http, --url or --cluster, this asks the fleet of QUORATE_URL. Without that variable it asks \
     http://127.0.0.1:7380, and if nothing listens there, the one cluster that runs on this machine.";
 
 /// The command line of `npx quorate`.
@@ -53,19 +53,19 @@ pub enum Command {
     /// Check a QUORATE_URL from this machine: DNS, UDP both ways, packet size, secret, versions, round trips
     Doctor(Doctor),
     /// Show members, voters, leader, sessions and lag of a running cluster
-    #[command(after_help = CHOICE)]
+    #[command(after_help = NODE_SELECTION_HELP)]
     Status(Status),
     /// Continue the cluster from one node, when the majority of the voters is gone for good
-    #[command(after_help = CHOICE)]
+    #[command(after_help = NODE_SELECTION_HELP)]
     Recover(Recover),
     /// Write the whole state of a running cluster to a file
-    #[command(after_help = CHOICE)]
+    #[command(after_help = NODE_SELECTION_HELP)]
     Backup(Backup),
 }
 
 /// The flags that choose a node.
 #[derive(Clone, Debug, Default, Args)]
-pub(super) struct Choice {
+pub(super) struct NodeSelector {
     /// The HTTP port of a node, as IP:PORT or as a URL. It takes `recover` and `backup` from its own machine only
     #[arg(long, value_name = "ADDRESS", value_parser = http_url, conflicts_with_all = ["url", "cluster", "node"])]
     pub(super) http: Option<String>,
@@ -124,7 +124,7 @@ pub struct Doctor {
 #[derive(Clone, Debug, Args)]
 pub struct Status {
     #[command(flatten)]
-    pub(super) choice: Choice,
+    pub(super) choice: NodeSelector,
     /// Print the status as JSON
     #[arg(long)]
     pub(super) json: bool,
@@ -137,7 +137,7 @@ pub struct Status {
 #[derive(Clone, Debug, Args)]
 pub struct Recover {
     #[command(flatten)]
-    pub(super) choice: Choice,
+    pub(super) choice: NodeSelector,
 }
 
 /// The arguments of `backup`.
@@ -147,7 +147,7 @@ pub struct Backup {
     #[arg(value_name = "FILE")]
     pub(super) file: PathBuf,
     #[command(flatten)]
-    pub(super) choice: Choice,
+    pub(super) choice: NodeSelector,
     /// The format of the file
     #[arg(long, value_enum, default_value_t)]
     pub(super) format: Format,

@@ -10,67 +10,71 @@ use std::path::{Path, PathBuf};
 use super::Failure;
 use super::arguments::{Backup, Format};
 use super::connection::Connection;
-use super::fleet::Wanted;
+use super::fleet::NodePreference;
 use super::target::Environment;
 use crate::node::operator::Request;
 use crate::rdb::{self, FileReader};
 use crate::storage::{BackupFile, open_foreign};
 
-const EXPIRING_FIELDS: &str = "It has hash fields that expire, which need Redis 7.4 or later. For Valkey, use --format valkey.\n";
+const EXPIRING_FIELDS_NOTE: &str = "It has hash fields that expire, which need Redis 7.4 or later. For Valkey, use --format valkey.\n";
 
 /// Takes a backup; gives the text that says what is in the file.
 pub(super) fn backup(arguments: &Backup) -> Result<String, Failure> {
-    write(&Connection::open(&arguments.choice, Wanted::Any, &Environment::read())?, arguments)
+    write(
+        &Connection::open(&arguments.choice, NodePreference::Any, &Environment::read())?,
+        arguments,
+    )
 }
 
 pub(super) fn write(connection: &Connection, arguments: &Backup) -> Result<String, Failure> {
     let path = &arguments.file;
-    let part = PathBuf::from(format!("{}.part", path.display()));
-    let taken = take(connection, arguments.format, &part).and_then(|bytes| {
+    let temp_path = PathBuf::from(format!("{}.part", path.display()));
+    let result = download(connection, arguments.format, &temp_path).and_then(|bytes| {
         let mut note = "";
-        let held = match arguments.format {
-            Format::Quorate => format!("{} chunks", check(&part)?),
+        let contents = match arguments.format {
+            Format::Quorate => format!("{} chunks", verify(&temp_path)?),
             Format::Rdb | Format::Valkey => {
-                let (keys, has_expiring_fields) = check_redis(&part)?;
+                let (keys, has_expiring_fields) = verify_rdb(&temp_path)?;
                 if has_expiring_fields && arguments.format == Format::Rdb {
-                    note = EXPIRING_FIELDS;
+                    note = EXPIRING_FIELDS_NOTE;
                 }
                 format!("{keys} keys")
             }
         };
-        let named = std::fs::rename(&part, path).and_then(|()| sync_folder(path));
-        named.map_err(|error| failed(path, &error))?;
-        Ok(format!("{}: {bytes} bytes in {held}, verified\n{note}", path.display()))
+        let renamed = std::fs::rename(&temp_path, path).and_then(|()| sync_folder(path));
+        renamed.map_err(|error| file_error(path, &error))?;
+        Ok(format!("{}: {bytes} bytes in {contents}, verified\n{note}", path.display()))
     });
-    if taken.is_err() {
+    if result.is_err() {
         // What is wrong is told already.
-        let _removed = std::fs::remove_file(&part);
+        let _removed = std::fs::remove_file(&temp_path);
     }
-    taken
+    result
 }
 
-fn failed(path: &Path, error: &dyn std::fmt::Display) -> Failure {
+fn file_error(path: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::Fatal(format!("{}: {error}", path.display()))
 }
 
 /// Writes what the node sends to `part`; gives how many bytes that are.
-fn take(connection: &Connection, format: Format, part: &Path) -> Result<u64, Failure> {
+fn download(connection: &Connection, format: Format, temp_path: &Path) -> Result<u64, Failure> {
     let request = if format == Format::Quorate { Request::Backup } else { Request::Rdb };
-    let mut body = connection.ask(request)?;
-    let mut file = File::create(part).map_err(|error| failed(part, &error))?;
+    let mut body = connection.request(request)?;
+    let mut file = File::create(temp_path).map_err(|error| file_error(temp_path, &error))?;
     let written = if format == Format::Valkey {
-        let reader = FileReader::new(BufReader::new(body)).map_err(|error| failed(part, &error))?;
+        let reader =
+            FileReader::new(BufReader::new(body)).map_err(|error| file_error(temp_path, &error))?;
         rdb::file_for_valkey(reader, &mut BufWriter::new(&file))
     } else {
         std::io::copy(&mut body, &mut file).map(drop)
     };
     let synced = written.and_then(|()| file.sync_all()).and_then(|()| file.metadata());
-    Ok(synced.map_err(|error| failed(part, &error))?.len())
+    Ok(synced.map_err(|error| file_error(temp_path, &error))?.len())
 }
 
 /// Reads a backup and checks every byte; gives how many chunks it has.
-fn check(part: &Path) -> Result<usize, Failure> {
-    let pieces = BackupFile::open(part).map_err(|error| Failure::Fatal(error.to_string()))?;
+fn verify(temp_path: &Path) -> Result<usize, Failure> {
+    let pieces = BackupFile::open(temp_path).map_err(|error| Failure::Fatal(error.to_string()))?;
     pieces.skip(1).try_fold(0_usize, |count, piece| match piece {
         Ok(_) => Ok(count.saturating_add(1)),
         Err(error) => Err(Failure::Fatal(error.to_string())),
@@ -78,12 +82,12 @@ fn check(part: &Path) -> Result<usize, Failure> {
 }
 
 /// The same for an RDB file; gives how many keys it has, and whether a hash has fields that expire.
-fn check_redis(part: &Path) -> Result<(usize, bool), Failure> {
-    let damaged = |error: rdb::Error| failed(part, &error);
-    let file = open_foreign(part).map_err(|error| Failure::Fatal(error.to_string()))?;
-    let (mut reader, mut keys) = (FileReader::new(file).map_err(damaged)?, 0_usize);
+fn verify_rdb(temp_path: &Path) -> Result<(usize, bool), Failure> {
+    let to_failure = |error: rdb::Error| file_error(temp_path, &error);
+    let file = open_foreign(temp_path).map_err(|error| Failure::Fatal(error.to_string()))?;
+    let (mut reader, mut keys) = (FileReader::new(file).map_err(to_failure)?, 0_usize);
     let mut has_expiring_fields = false;
-    while let Some(entry) = reader.next_key().map_err(damaged)? {
+    while let Some(entry) = reader.next_key().map_err(to_failure)? {
         keys = keys.saturating_add(1);
         has_expiring_fields |= entry.value.has_expiring_fields();
     }

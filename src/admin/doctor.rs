@@ -12,11 +12,12 @@ pub(super) fn doctor(arguments: &Doctor) -> Result<(), Failure> {
     let url = arguments.url.as_deref().or(arguments.flag.as_deref());
     let Target { url, is_fleet, .. } =
         target::find(url, arguments.cluster.as_ref(), &Environment::read())?;
-    let found = runtime()?.block_on(examine(&url));
-    let mut found = found.map_err(|error| Failure::of_meeting(&error))?;
+    let findings = runtime()?.block_on(examine(&url));
+    let mut findings = findings.map_err(|error| Failure::of_meeting(&error))?;
     // Without a URL, a process takes any free port.
-    found.retain(|it| is_fleet || it.verdict != Verdict::Good || !it.text.starts_with(OWN_ADDRESS));
-    for finding in &found {
+    findings
+        .retain(|it| is_fleet || it.verdict != Verdict::Good || !it.text.starts_with(OWN_ADDRESS));
+    for finding in &findings {
         let mark = match finding.verdict {
             Verdict::Good => "ok  ",
             Verdict::Doubtful => "warn",
@@ -24,10 +25,11 @@ pub(super) fn doctor(arguments: &Doctor) -> Result<(), Failure> {
         };
         answer(&format!("{mark}  {}\n", finding.text))?;
     }
-    match found.iter().filter(|finding| finding.verdict == Verdict::Bad).count() {
+    match findings.iter().filter(|finding| finding.verdict == Verdict::Bad).count() {
         0 => Ok(()),
-        count => {
-            Err(Failure::Fatal(format!("{count} of {} checks of {url} have failed", found.len())))
-        }
+        count => Err(Failure::Fatal(format!(
+            "{count} of {} checks of {url} have failed",
+            findings.len()
+        ))),
     }
 }

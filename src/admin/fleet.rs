@@ -19,27 +19,27 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::target::Target;
 use super::{Failure, plain};
 use crate::membership::resolve;
-use crate::node::operator::{CALLER, GRANTED, Request, SERVICE};
-use crate::rendezvous::{lookup, visit};
+use crate::node::operator::{OPERATOR_NAME, REPLY_OK, Request, SERVICE};
+use crate::rendezvous::{guest_transport, lookup};
 use crate::transport::{Incoming, Remote, Transport};
 use crate::tunnel::{ByteStream, Tunnels};
 
 /// How long a node may take to begin an answer, or to continue it.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a node may take to send its status while the nodes are compared.
-const STATUS_TIME_MAX: Duration = Duration::from_secs(10);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a command that changes nothing waits for a ready node, once another one has answered.
-const READY_WITHIN: Duration = Duration::from_secs(1);
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest status, and the longest reason for a refusal.
 pub(super) const STATUS_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const REASON_BYTES_MAX: u64 = 4_096;
 /// How many addresses are dialled, and how many failures an error names.
 const ADDRESSES_MAX: usize = 1_024;
-const NAMED_MAX: usize = 3;
+const REPORTED_FAILURES_MAX: usize = 3;
 
 /// Which node a command needs.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Wanted<'a> {
+pub(super) enum NodePreference<'a> {
     /// The one with this name or id.
     Named(&'a str),
     /// A ready one if there is one; others do too.
@@ -49,14 +49,14 @@ pub(super) enum Wanted<'a> {
 }
 
 /// Why an address gave no status.
-struct NoStatus {
-    why: String,
+struct StatusError {
+    reason: String,
     /// Whether a node answered the handshake there.
     is_alive: bool,
 }
 
 /// A link to one node of a cluster.
-pub(super) struct Fleet {
+pub(super) struct FleetConnection {
     pub(super) node: Remote,
     client: Client,
     runtime: Runtime,
@@ -68,28 +68,29 @@ struct Client {
     _incoming: Incoming,
 }
 
-impl Fleet {
+impl FleetConnection {
     /// Dials the cluster and chooses a node.
-    pub(super) fn open(target: &Target, wanted: Wanted<'_>) -> Result<Self, Failure> {
+    pub(super) fn open(target: &Target, preference: NodePreference<'_>) -> Result<Self, Failure> {
         let runtime = super::runtime()?;
         let (client, node) = runtime.block_on(async {
-            let seeds = seeds(target).await?;
-            let failed = |error| Failure::of_meeting(&error);
-            let (socket, own) = lookup::socket_for(&seeds).map_err(failed)?;
-            let (transport, incoming) =
-                visit(&target.url, socket, CALLER, None).await.map_err(failed)?;
+            let seeds = resolve_seeds(target).await?;
+            let to_failure = |error| Failure::of_meeting(&error);
+            let (socket, local) = lookup::socket_for(&seeds).map_err(to_failure)?;
+            let (transport, incoming) = guest_transport(&target.url, socket, OPERATOR_NAME, None)
+                .await
+                .map_err(to_failure)?;
             let tunnels = Tunnels::new(transport.clone());
             let client = Client { transport, tunnels, _incoming: incoming };
-            let seeds = seeds.into_iter().filter(|seed| seed.is_ipv4() == own.is_ipv4());
-            match client.choose(seeds.collect(), wanted).await {
+            let seeds = seeds.into_iter().filter(|seed| seed.is_ipv4() == local.is_ipv4());
+            match client.choose(seeds.collect(), preference).await {
                 Ok(node) => Ok((client, node)),
-                Err(why) => {
+                Err(reason) => {
                     client.transport.close("done").await;
                     let hint = match target.url.cluster {
                         Some(_) => "",
                         None => ". If the game names its cluster, give that name with --cluster",
                     };
-                    Err(Failure::Fatal(format!("{}: {}{hint}", target.url, plain(&why))))
+                    Err(Failure::Fatal(format!("{}: {}{hint}", target.url, plain(&reason))))
                 }
             }
         })?;
@@ -97,28 +98,29 @@ impl Fleet {
     }
 
     /// Gives the body of the node's answer.
-    pub(super) fn ask(&self, request: Request) -> Result<impl Read + use<'_>, Failure> {
-        let stream = self.runtime.block_on(self.client.ask(&self.node, request));
-        let stream = stream.map_err(|why| Failure::Fatal(plain(&why)))?;
+    pub(super) fn request(&self, request: Request) -> Result<impl Read + use<'_>, Failure> {
+        let stream = self.runtime.block_on(self.client.request(&self.node, request));
+        let stream = stream.map_err(|reason| Failure::Fatal(plain(&reason)))?;
         Ok(Body { stream, runtime: &self.runtime })
     }
 }
 
-impl Drop for Fleet {
+impl Drop for FleetConnection {
     fn drop(&mut self) {
         self.runtime.block_on(self.client.transport.close("done"));
     }
 }
 
 /// Resolves the seeds. The processes of this machine count as seeds.
-async fn seeds(target: &Target) -> Result<Vec<SocketAddr>, Failure> {
-    let names: Vec<_> = target.neighbours.iter().chain(&target.url.seeds).collect();
+async fn resolve_seeds(target: &Target) -> Result<Vec<SocketAddr>, Failure> {
+    let names: Vec<_> = target.local_addresses.iter().chain(&target.url.seeds).collect();
     let (mut addresses, mut failures) = (Vec::new(), Vec::new());
-    for (name, found) in names.iter().zip(join_all(names.iter().map(|it| resolve(it, None))).await)
+    for (name, resolved) in
+        names.iter().zip(join_all(names.iter().map(|it| resolve(it, None))).await)
     {
-        match found {
-            Ok(found) => addresses.extend(found),
-            Err(why) => failures.push(format!("seed {name} cannot be resolved: {why}")),
+        match resolved {
+            Ok(resolved) => addresses.extend(resolved),
+            Err(reason) => failures.push(format!("seed {name} cannot be resolved: {reason}")),
         }
     }
     if addresses.is_empty() { Err(Failure::Fatal(failures.join("; "))) } else { Ok(addresses) }
@@ -126,14 +128,19 @@ async fn seeds(target: &Target) -> Result<Vec<SocketAddr>, Failure> {
 
 impl Client {
     /// Asks the seeds for their status, and then the members that they name, until the wanted node has answered.
-    async fn choose(&self, seeds: Vec<SocketAddr>, wanted: Wanted<'_>) -> Result<Remote, String> {
+    async fn choose(
+        &self,
+        seeds: Vec<SocketAddr>,
+        preference: NodePreference<'_>,
+    ) -> Result<Remote, String> {
         let mut dialled: BTreeSet<_> = seeds.into_iter().collect();
-        let mut asked: FuturesUnordered<_> = dialled.iter().map(|it| self.status(*it)).collect();
+        let mut in_flight: FuturesUnordered<_> =
+            dialled.iter().map(|it| self.status(*it)).collect();
         let (mut answers, mut failures, mut deadline) = (Vec::new(), Vec::new(), None);
         loop {
             let next = match deadline {
-                Some(deadline) => timeout_at(deadline, asked.next()).await.ok().flatten(),
-                None => asked.next().await,
+                Some(deadline) => timeout_at(deadline, in_flight.next()).await.ok().flatten(),
+                None => in_flight.next().await,
             };
             let (node, status) = match next {
                 Some(Ok(answer)) => answer,
@@ -143,24 +150,24 @@ impl Client {
                 }
                 None => break,
             };
-            let is_wanted = match wanted {
-                Wanted::Named(name) => node.name == name || node.id.to_string() == name,
-                Wanted::Any | Wanted::Newest => status["node"]["state"] == "ready",
+            let is_match = match preference {
+                NodePreference::Named(name) => node.name == name || node.id.to_string() == name,
+                NodePreference::Any | NodePreference::Newest => status["node"]["state"] == "ready",
             };
-            if is_wanted {
+            if is_match {
                 return Ok(node);
             }
-            if matches!(wanted, Wanted::Any) {
-                deadline.get_or_insert_with(|| Instant::now() + READY_WITHIN);
+            if matches!(preference, NodePreference::Any) {
+                deadline.get_or_insert_with(|| Instant::now() + READY_TIMEOUT);
             }
             for address in members(&status) {
                 if dialled.len() < ADDRESSES_MAX && dialled.insert(address) {
-                    asked.push(self.status(address));
+                    in_flight.push(self.status(address));
                 }
             }
             answers.push((progress(&status), node));
         }
-        if let Wanted::Named(name) = wanted
+        if let NodePreference::Named(name) = preference
             && !answers.is_empty()
         {
             let names: BTreeSet<_> = answers.iter().map(|(_, node)| node.name.as_str()).collect();
@@ -169,45 +176,47 @@ impl Client {
                 Vec::from_iter(names).join(", ")
             ));
         }
-        if matches!(wanted, Wanted::Newest)
-            && let Some(NoStatus { why, .. }) = failures.iter().find(|it| it.is_alive)
+        if matches!(preference, NodePreference::Newest)
+            && let Some(StatusError { reason, .. }) = failures.iter().find(|it| it.is_alive)
         {
             return Err(format!(
-                "a node that cannot be asked may have the newest log: {why}; choose a node with --node or --http"
+                "a node that cannot be asked may have the newest log: {reason}; choose a node with --node or --http"
             ));
         }
-        let failures: Vec<_> = failures.into_iter().take(NAMED_MAX).map(|it| it.why).collect();
+        let failures: Vec<_> =
+            failures.into_iter().take(REPORTED_FAILURES_MAX).map(|it| it.reason).collect();
         let newest = answers.into_iter().max_by_key(|(progress, node)| (*progress, node.id));
         newest
             .map(|(_, node)| node)
             .ok_or_else(|| format!("no node answers: {}", failures.join("; ")))
     }
 
-    async fn status(&self, address: SocketAddr) -> Result<(Remote, Value), NoStatus> {
+    async fn status(&self, address: SocketAddr) -> Result<(Remote, Value), StatusError> {
         let mut is_alive = false;
-        let asking = async {
+        let fetch = async {
             let reached = self.transport.reach(address).await.map_err(|error| error.to_string())?;
             let reached = reached.ok_or_else(|| format!("no node runs at {address}"))?;
             is_alive = true;
             let node = Remote { address, ..reached.remote };
-            let (stream, mut bytes) = (self.ask(&node, Request::Status).await?, Vec::new());
+            let (stream, mut bytes) = (self.request(&node, Request::Status).await?, Vec::new());
             let read = stream.take(STATUS_BYTES_MAX).read_to_end(&mut bytes).await;
             read.map_err(|error| error.to_string())?;
-            let wrong = |error| format!("{address} did not return JSON: {error}");
-            Ok((node, serde_json::from_slice(&bytes).map_err(wrong)?))
+            let not_json = |error| format!("{address} did not return JSON: {error}");
+            Ok((node, serde_json::from_slice(&bytes).map_err(not_json)?))
         };
-        let late = |_| Err(format!("{address} sent no status within {STATUS_TIME_MAX:?}"));
-        let asked: Result<_, String> = timeout(STATUS_TIME_MAX, asking).await.unwrap_or_else(late);
-        asked.map_err(|why| NoStatus { why, is_alive })
+        let timed_out = |_| Err(format!("{address} sent no status within {STATUS_TIMEOUT:?}"));
+        let result: Result<_, String> =
+            timeout(STATUS_TIMEOUT, fetch).await.unwrap_or_else(timed_out);
+        result.map_err(|reason| StatusError { reason, is_alive })
     }
 
     /// Gives the stream at the start of the body, or else why there is none.
-    async fn ask(&self, node: &Remote, request: Request) -> Result<ByteStream, String> {
+    async fn request(&self, node: &Remote, request: Request) -> Result<ByteStream, String> {
         let stream = self.tunnels.connect(node.id, &node.peer(), SERVICE).await;
         let mut stream = stream.map_err(|error| error.to_string())?;
         let exchange = async {
             stream.write_all(request.line()).await?;
-            if stream.read_u8().await? == GRANTED {
+            if stream.read_u8().await? == REPLY_OK {
                 return Ok(None);
             }
             let mut reason = Vec::new();
@@ -215,11 +224,11 @@ impl Client {
             io::Result::Ok(Some(reason))
         };
         let name = &node.name;
-        match timeout(SILENCE_MAX, exchange).await {
+        match timeout(READ_TIMEOUT, exchange).await {
             Ok(Ok(None)) => Ok(stream),
             Ok(Ok(Some(reason))) => Err(String::from_utf8_lossy(&reason).into_owned()),
             Ok(Err(error)) => Err(format!("node {name} did not answer: {error}")),
-            Err(_) => Err(format!("node {name} did not answer within {SILENCE_MAX:?}")),
+            Err(_) => Err(format!("node {name} did not answer within {READ_TIMEOUT:?}")),
         }
     }
 }
@@ -244,7 +253,7 @@ struct Body<'a> {
 }
 
 impl Read for Body<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.runtime.block_on(async { timeout(SILENCE_MAX, self.stream.read(into)).await? })
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.runtime.block_on(async { timeout(READ_TIMEOUT, self.stream.read(buffer)).await? })
     }
 }

@@ -13,68 +13,68 @@ use crate::node::operator::Request;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(30);
-const ANSWER_BYTES_MAX: u64 = 64 * 1024;
+const RESPONSE_BYTES_MAX: u64 = 64 * 1024;
 
 /// Gives the text of the answer. With the header of an `order` the request is a `POST`.
 ///
 /// # Errors
 /// When the node does not answer, or refuses.
-pub fn ask(url: &str, order: Option<(&str, &str)>) -> Result<String, Failure> {
-    text(url, &mut granted(url, order, Some(TIMEOUT))?)
+pub fn ask(url: &str, header: Option<(&str, &str)>) -> Result<String, Failure> {
+    read_text(url, &mut send_checked(url, header, Some(TIMEOUT))?)
 }
 
 /// Gives the body of the answer from the port at `base`.
 pub(super) fn request(base: &str, request: Request) -> Result<impl Read + use<>, Failure> {
-    let (path, order, timeout) = match request {
+    let (path, header, timeout) = match request {
         Request::Status => ("status", None, Some(STATUS_TIMEOUT)),
         Request::Recover => ("recover", Some(("quorate-recover", "yes")), Some(TIMEOUT)),
         Request::Backup => ("backup", None, None),
         Request::Rdb => ("backup?format=rdb", None, None),
     };
-    Ok(granted(&format!("{base}/{path}"), order, timeout)?.into_body().into_reader())
+    Ok(send_checked(&format!("{base}/{path}"), header, timeout)?.into_body().into_reader())
 }
 
 /// Tells whether nothing listens at `base`.
 pub(super) fn is_closed(base: &str) -> bool {
-    let sent = send(&format!("{base}/healthz"), None, Some(STATUS_TIMEOUT));
-    matches!(sent, Err(ureq::Error::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
+    let result = send(&format!("{base}/healthz"), None, Some(STATUS_TIMEOUT));
+    matches!(result, Err(ureq::Error::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// `timeout` is for the whole exchange. Without one, only the wait for its beginning is limited.
 fn send(
     url: &str,
-    order: Option<(&str, &str)>,
+    header: Option<(&str, &str)>,
     timeout: Option<Duration>,
 ) -> Result<Response<Body>, ureq::Error> {
     let config =
         Agent::config_builder().timeout_global(timeout).timeout_recv_response(Some(TIMEOUT));
     let agent: Agent = config.proxy(None).http_status_as_error(false).build().into();
-    match order {
+    match header {
         Some((name, value)) => agent.post(url).header(name, value).send_empty(),
         None => agent.get(url).call(),
     }
 }
 
-fn granted(
+fn send_checked(
     url: &str,
-    order: Option<(&str, &str)>,
+    header: Option<(&str, &str)>,
     timeout: Option<Duration>,
 ) -> Result<Response<Body>, Failure> {
-    let mut response = send(url, order, timeout).map_err(|error| failed(url, &error))?;
+    let mut response = send(url, header, timeout).map_err(|error| request_error(url, &error))?;
     if response.status() == 200 {
         return Ok(response);
     }
-    Err(Failure::Fatal(match text(url, &mut response)?.trim() {
+    Err(Failure::Fatal(match read_text(url, &mut response)?.trim() {
         "" => format!("{url}: {}", response.status()),
         reason => plain(reason),
     }))
 }
 
-fn text(url: &str, response: &mut Response<Body>) -> Result<String, Failure> {
-    let limited = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-    limited.read_to_string().map_err(|error| failed(url, &error))
+fn read_text(url: &str, response: &mut Response<Body>) -> Result<String, Failure> {
+    let limited = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
+    limited.read_to_string().map_err(|error| request_error(url, &error))
 }
 
-fn failed(url: &str, error: &ureq::Error) -> Failure {
+fn request_error(url: &str, error: &ureq::Error) -> Failure {
     Failure::Fatal(format!("request to {url} failed: {error}"))
 }

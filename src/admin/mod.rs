@@ -125,8 +125,8 @@ fn keygen(hosts: Option<&str>) -> Result<String, Failure> {
 /// When that is closed.
 pub fn answer(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-    written.map_err(|error| Failure::Fatal(format!("cannot write to standard output: {error}")))
+    let result = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    result.map_err(|error| Failure::Fatal(format!("cannot write to standard output: {error}")))
 }
 
 /// Replaces the characters that control a terminal.
@@ -137,6 +137,6 @@ pub fn plain(text: &str) -> String {
 
 /// Makes a runtime whose worker keeps links alive while the calling thread blocks.
 fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    let built = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    built.map_err(|error| Failure::Fatal(format!("cannot start the runtime: {error}")))
+    let result = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    result.map_err(|error| Failure::Fatal(format!("cannot start the runtime: {error}")))
 }

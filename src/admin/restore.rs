@@ -38,19 +38,20 @@ impl Restore {
         let sizes = node.consensus().with_state(Keyspace::sizes);
         let keys: usize = sizes.iter().map(|size| size.keys).sum();
         runtime.block_on(node.leave());
-        let done = format!("restored {keys} keys into the cluster '{}'", node.config().cluster.id);
+        let summary =
+            format!("restored {keys} keys into the cluster '{}'", node.config().cluster.id);
         if is_durable || node.consensus().is_relieved() {
-            return Ok(format!("{done}\n"));
+            return Ok(format!("{summary}\n"));
         }
         let folder = node.config().node.lock_dir.clone().unwrap_or_default();
-        let shown = folder.display();
+        let folder_path = folder.display();
         if !lookup::has_state(&folder) {
             return Err(Failure::Fatal(format!(
-                "cannot store the state in {shown}: the disk is full, or the state exceeds 1 GiB"
+                "cannot store the state in {folder_path}: the disk is full, or the state exceeds 1 GiB"
             )));
         }
         Ok(format!(
-            "{done}, in {shown}\nStart a process on this machine first, within keep_state (10 minutes by default).\n"
+            "{summary}, in {folder_path}\nStart a process on this machine first, within keep_state (10 minutes by default).\n"
         ))
     }
 
@@ -74,7 +75,7 @@ impl Restore {
 }
 
 fn read_config(path: &Path) -> Result<Config, Failure> {
-    let wrong = |why: &dyn Display| Failure::Usage(format!("{}: {why}", path.display()));
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(&error))?;
-    Ok(Ports::read(&text).map_err(|error| wrong(&error))?.0)
+    let invalid = |reason: &dyn Display| Failure::Usage(format!("{}: {reason}", path.display()));
+    let text = std::fs::read_to_string(path).map_err(|error| invalid(&error))?;
+    Ok(Ports::read(&text).map_err(|error| invalid(&error))?.0)
 }

@@ -10,89 +10,93 @@ use serde_json::Value;
 
 use super::arguments::Status;
 use super::connection::Connection;
-use super::fleet::Wanted;
+use super::fleet::NodePreference;
 use super::target::Environment;
 use super::{Failure, answer, plain};
 use crate::node::operator::Request;
 
 /// How often `--watch` asks.
-const PAUSE: Duration = Duration::from_secs(2);
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Puts the cursor at the top left, and clears what was below it.
-const CLEAR: &str = "\u{1b}[H\u{1b}[J";
+const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[J";
 
 /// Gives the text that answers `quorate status`.
 pub(super) fn status(arguments: &Status) -> Result<String, Failure> {
-    let answer = connect(arguments)?.json(Request::Status)?;
-    Ok(if arguments.json { format!("{answer:#}\n") } else { table(&answer) })
+    let response = connect(arguments)?.json(Request::Status)?;
+    Ok(if arguments.json { format!("{response:#}\n") } else { format_table(&response) })
 }
 
 /// Prints the status repeatedly, of the same node for as long as that answers. Returns when standard output is closed.
 pub(super) fn watch(arguments: &Status) -> Result<(), Failure> {
     // What is not read by a person is not cleared.
-    let clear = if io::stdout().is_terminal() { CLEAR } else { "\n" };
-    let mut kept = None;
+    let clear = if io::stdout().is_terminal() { CLEAR_SCREEN } else { "\n" };
+    let mut cached = None;
     loop {
-        let connection = kept.take().map_or_else(|| connect(arguments), Ok);
+        let connection = cached.take().map_or_else(|| connect(arguments), Ok);
         let text = match connection.and_then(|it| Ok((it.json(Request::Status)?, it))) {
             Ok((status, connection)) => {
-                kept = Some(connection);
-                table(&status)
+                cached = Some(connection);
+                format_table(&status)
             }
-            Err(Failure::Fatal(why)) => format!("{why}\n"),
+            Err(Failure::Fatal(reason)) => format!("{reason}\n"),
             Err(usage) => return Err(usage),
         };
         answer(&format!("{clear}{text}"))?;
         // Nothing unparks this thread; if something did, the answer would come early.
-        std::thread::park_timeout(PAUSE);
+        std::thread::park_timeout(WATCH_INTERVAL);
     }
 }
 
 fn connect(arguments: &Status) -> Result<Connection, Failure> {
-    Connection::open(&arguments.choice, Wanted::Any, &Environment::read())
+    Connection::open(&arguments.choice, NodePreference::Any, &Environment::read())
 }
 
 /// Lays the answer out: a line for each fact of this node, then the members in columns.
-fn table(answer: &Value) -> String {
-    let at = |pointer: &str| shown(answer.pointer(pointer));
+fn format_table(response: &Value) -> String {
+    let field = |pointer: &str| format_value(response.pointer(pointer));
     let mut text = String::new();
     for (label, value) in [
-        ("node", format!("{} ({}), {}", at("/node/id"), at("/node/name"), at("/node/state"))),
-        ("cluster", format!("{}, epoch {}", at("/cluster/id"), at("/cluster/epoch"))),
-        ("leader", format!("{}, term {}", at("/raft/leader"), at("/raft/term"))),
-        ("applied", format!("{}, lag {}", at("/raft/applied"), at("/raft/lag"))),
+        (
+            "node",
+            format!("{} ({}), {}", field("/node/id"), field("/node/name"), field("/node/state")),
+        ),
+        ("cluster", format!("{}, epoch {}", field("/cluster/id"), field("/cluster/epoch"))),
+        ("leader", format!("{}, term {}", field("/raft/leader"), field("/raft/term"))),
+        ("applied", format!("{}, lag {}", field("/raft/applied"), field("/raft/lag"))),
         (
             "follows",
             format!(
                 "{}, {} entries behind it; relays the log to {} nodes",
-                at("/follow/source"),
-                at("/follow/lag_entries"),
-                at("/follow/feeds")
+                field("/follow/source"),
+                field("/follow/lag_entries"),
+                field("/follow/feeds")
             ),
         ),
-        ("voters", list(answer.pointer("/voters"))),
-        ("sessions", format!("{}, with {} bound entries", at("/sessions"), at("/bound"))),
-        ("votes", at("/manager/decision").replacen("nothing: ", "no change: ", 1)),
+        ("voters", format_list(response.pointer("/voters"))),
+        ("sessions", format!("{}, with {} bound entries", field("/sessions"), field("/bound"))),
+        ("votes", field("/manager/decision").replacen("nothing: ", "no change: ", 1)),
     ] {
         text.push_str(&format!("{label:<9} {value}\n"));
     }
-    if let Some(reason) = answer.pointer("/node/reason").filter(|reason| !reason.is_null()) {
-        text.push_str(&format!("reason    {}\n", shown(Some(reason))));
+    if let Some(reason) = response.pointer("/node/reason").filter(|reason| !reason.is_null()) {
+        text.push_str(&format!("reason    {}\n", format_value(Some(reason))));
     }
-    for problem in answer.pointer("/problems").and_then(Value::as_array).into_iter().flatten() {
-        text.push_str(&format!("problem   {}\n", shown(Some(problem))));
+    for problem in response.pointer("/problems").and_then(Value::as_array).into_iter().flatten() {
+        text.push_str(&format!("problem   {}\n", format_value(Some(problem))));
     }
     let mut rows = vec![["ID", "NAME", "ADDRESS", "ROLE", "ALIVE", "BOUND"].map(str::to_owned)];
-    for member in answer.pointer("/members").and_then(Value::as_array).into_iter().flatten() {
+    for member in response.pointer("/members").and_then(Value::as_array).into_iter().flatten() {
         rows.push(
-            ["id", "name", "address", "role", "alive", "bound"].map(|key| shown(member.get(key))),
+            ["id", "name", "address", "role", "alive", "bound"]
+                .map(|key| format_value(member.get(key))),
         );
     }
     text.push('\n');
-    text.push_str(&columns(&rows));
+    text.push_str(&format_columns(&rows));
     text
 }
 
-fn columns(rows: &[[String; 6]]) -> String {
+fn format_columns(rows: &[[String; 6]]) -> String {
     let mut widths = [0_usize; 6];
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
@@ -107,20 +111,20 @@ fn columns(rows: &[[String; 6]]) -> String {
     rows.iter().map(line).collect()
 }
 
-fn list(value: Option<&Value>) -> String {
+fn format_list(value: Option<&Value>) -> String {
     match value.and_then(Value::as_array) {
         Some(items) if !items.is_empty() => {
-            items.iter().map(|item| shown(Some(item))).collect::<Vec<_>>().join(", ")
+            items.iter().map(|item| format_value(Some(item))).collect::<Vec<_>>().join(", ")
         }
         _ => "-".to_owned(),
     }
 }
 
 /// Shows one value on one line; characters that steer a terminal become `?`.
-fn shown(value: Option<&Value>) -> String {
+fn format_value(value: Option<&Value>) -> String {
     let text = match value {
         None | Some(Value::Null) => "-".to_owned(),
-        Some(Value::Bool(yes)) => if *yes { "yes" } else { "no" }.to_owned(),
+        Some(Value::Bool(flag)) => if *flag { "yes" } else { "no" }.to_owned(),
         Some(Value::String(text)) => text.clone(),
         Some(Value::Array(items)) => items.len().to_string(),
         Some(other @ (Value::Number(_) | Value::Object(_))) => other.to_string(),
@@ -161,11 +165,11 @@ ID             NAME    ADDRESS          ROLE    ALIVE  BOUND
 00000000000a1  one     127.0.0.1:1      leader  yes    2
 00000000000b2  t?[2Jo  127.0.0.1:22222  -       no     -
 ";
-        assert_eq!(table(&answer), expected);
+        assert_eq!(format_table(&answer), expected);
     }
 
     #[test]
     fn empty_answer_is_a_table_of_dashes() {
-        assert!(table(&serde_json::json!([])).contains("leader    -, term -\n"));
+        assert!(format_table(&serde_json::json!([])).contains("leader    -, term -\n"));
     }
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::Failure;
 use crate::ids::Label;
 use crate::node::config::Url;
-use crate::rendezvous::lookup::{Key, Running, running};
+use crate::rendezvous::lookup::{LocalCluster, SecretInfo, running_clusters};
 
 /// What a command knows apart from its flags.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ pub(super) struct Target {
     /// Its secret, name and seeds.
     pub(super) url: Url,
     /// The addresses of its processes on this machine.
-    pub(super) neighbours: Vec<String>,
+    pub(super) local_addresses: Vec<String>,
     /// Whether its processes have a URL, as opposed to a name on this machine.
     pub(super) is_fleet: bool,
 }
@@ -46,49 +46,56 @@ pub(super) fn find(
     name: Option<&Label>,
     environment: &Environment,
 ) -> Result<Target, Failure> {
-    let here = running(&environment.folder);
+    let clusters = running_clusters(&environment.folder);
     if let Some(url) = url {
-        return fleet(url, name, &here);
+        return find_fleet(url, name, &clusters);
     }
-    let is_named = |it: &&Running| name.is_none_or(|name| *name == it.name);
-    let mut local = here.iter().filter(is_named).filter_map(|it| match &it.key {
-        Key::Secret(secret) => Some((it, secret)),
-        Key::Tags(_) | Key::Unknown => None,
+    let matches_name = |it: &&LocalCluster| name.is_none_or(|name| *name == it.name);
+    let mut local = clusters.iter().filter(matches_name).filter_map(|it| match &it.secret {
+        SecretInfo::Secret(secret) => Some((it, secret)),
+        SecretInfo::Tags(_) | SecretInfo::Unknown => None,
     });
     let first = local.next();
     if let Some(url) = &environment.url
         && (name.is_none() || first.is_none())
     {
-        return fleet(url, name, &here);
+        return find_fleet(url, name, &clusters);
     }
-    let is_alone = name.is_some() || here.len() == 1;
-    let Some((cluster, secret)) = first.filter(|_| is_alone) else {
-        return Err(not_found(name, &here, environment));
+    let is_unambiguous = name.is_some() || clusters.len() == 1;
+    let Some((cluster, secret)) = first.filter(|_| is_unambiguous) else {
+        return Err(not_found(name, &clusters, environment));
     };
-    let neighbours = addresses(cluster);
-    let url = format!("quorate://{}@{}/{}", secret.to_text(), neighbours.join(","), cluster.name);
-    Ok(Target { url: parse(&url)?, neighbours, is_fleet: false })
+    let local_addresses = addresses(cluster);
+    let url =
+        format!("quorate://{}@{}/{}", secret.to_text(), local_addresses.join(","), cluster.name);
+    Ok(Target { url: parse(&url)?, local_addresses, is_fleet: false })
 }
 
 /// A game may name its cluster in its code and not in the URL. Its processes on this machine tell that name.
-fn fleet(url: &str, name: Option<&Label>, here: &[Running]) -> Result<Target, Failure> {
+fn find_fleet(
+    url: &str,
+    name: Option<&Label>,
+    clusters: &[LocalCluster],
+) -> Result<Target, Failure> {
     let mut url = parse(url)?;
-    if let (Some(own), Some(name)) = (&url.cluster, name)
-        && own != name
+    if let (Some(url_name), Some(name)) = (&url.cluster, name)
+        && url_name != name
     {
-        return Err(Failure::Usage(format!("--cluster is '{name}', but the URL names '{own}'")));
+        return Err(Failure::Usage(format!(
+            "--cluster is '{name}', but the URL names '{url_name}'"
+        )));
     }
     let (name, tags) = (url.cluster.as_ref().or(name).cloned(), url.secret.tags());
-    let has_secret = |it: &&Running| matches!(&it.key, Key::Tags(its) if its.iter().any(|tag| tags.contains(tag)));
-    let is_named = |it: &&Running| name.as_ref().is_none_or(|name| *name == it.name);
-    let matching: Vec<_> = here.iter().filter(has_secret).filter(is_named).collect();
+    let has_secret = |it: &&LocalCluster| matches!(&it.secret, SecretInfo::Tags(stored) if stored.iter().any(|tag| tags.contains(tag)));
+    let matches_name = |it: &&LocalCluster| name.as_ref().is_none_or(|name| *name == it.name);
+    let matching: Vec<_> = clusters.iter().filter(has_secret).filter(matches_name).collect();
     if matching.len() > 1 {
-        return Err(several(matching));
+        return Err(ambiguous_error(matching));
     }
     url.cluster = matching.first().map(|it| it.name.clone()).or(name);
     Ok(Target {
         url,
-        neighbours: matching.into_iter().flat_map(addresses).collect(),
+        local_addresses: matching.into_iter().flat_map(addresses).collect(),
         is_fleet: true,
     })
 }
@@ -97,35 +104,40 @@ fn parse(url: &str) -> Result<Url, Failure> {
     url.parse::<Url>().map_err(|error| Failure::Usage(error.to_string()))
 }
 
-fn addresses(cluster: &Running) -> Vec<String> {
+fn addresses(cluster: &LocalCluster) -> Vec<String> {
     cluster.addresses.iter().map(ToString::to_string).collect()
 }
 
-fn names<'a>(clusters: impl IntoIterator<Item = &'a Running>) -> String {
+fn names<'a>(clusters: impl IntoIterator<Item = &'a LocalCluster>) -> String {
     clusters.into_iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
-fn several<'a>(clusters: impl IntoIterator<Item = &'a Running>) -> Failure {
+fn ambiguous_error<'a>(clusters: impl IntoIterator<Item = &'a LocalCluster>) -> Failure {
     let names = names(clusters);
     Failure::Usage(format!(
         "several clusters run on this machine; choose one with --cluster: {names}"
     ))
 }
 
-fn not_found(name: Option<&Label>, here: &[Running], environment: &Environment) -> Failure {
-    if name.is_none() && here.len() > 1 {
-        return several(here);
+fn not_found(
+    name: Option<&Label>,
+    clusters: &[LocalCluster],
+    environment: &Environment,
+) -> Failure {
+    if name.is_none() && clusters.len() > 1 {
+        return ambiguous_error(clusters);
     }
-    if let Some(cluster) = here.iter().find(|it| name.is_none_or(|name| *name == it.name)) {
+    if let Some(cluster) = clusters.iter().find(|it| name.is_none_or(|name| *name == it.name)) {
         return Failure::Usage(format!(
             "the secret of the cluster '{}' is not stored on this machine; set QUORATE_URL, or give --url",
             cluster.name
         ));
     }
-    let named = name.map_or(String::new(), |name| format!(" '{name}'"));
-    let others = if here.is_empty() { String::new() } else { format!(", only {}", names(here)) };
+    let quoted_name = name.map_or(String::new(), |name| format!(" '{name}'"));
+    let others =
+        if clusters.is_empty() { String::new() } else { format!(", only {}", names(clusters)) };
     Failure::Fatal(format!(
-        "no cluster{named} runs in {}{others}. Use the user and the QUORATE_RENDEZVOUS of the game, or set QUORATE_URL",
+        "no cluster{quoted_name} runs in {}{others}. Use the user and the QUORATE_RENDEZVOUS of the game, or set QUORATE_URL",
         environment.folder.display()
     ))
 }

@@ -31,7 +31,7 @@ pub trait Args {
     fn append_to(&self, words: &mut Vec<Bytes>) -> Result<()>;
 }
 
-macro_rules! arg_by {
+macro_rules! impl_arg {
     (|$value:ident| $bytes:expr, $($type:ty),+) => {$(
         impl Arg for $type {
             fn to_bytes(&self) -> Result<Bytes> {
@@ -42,13 +42,13 @@ macro_rules! arg_by {
     )+};
 }
 
-arg_by!(|text| Bytes::copy_from_slice(text.as_bytes()), str, String, Cow<'_, str>);
-arg_by!(|bytes| Bytes::copy_from_slice(bytes), [u8], Vec<u8>);
-arg_by!(|bytes| bytes.clone(), Bytes);
-arg_by!(|flag| Bytes::from(if *flag { "1" } else { "0" }), bool);
+impl_arg!(|text| Bytes::copy_from_slice(text.as_bytes()), str, String, Cow<'_, str>);
+impl_arg!(|bytes| Bytes::copy_from_slice(bytes), [u8], Vec<u8>);
+impl_arg!(|bytes| bytes.clone(), Bytes);
+impl_arg!(|flag| Bytes::from(if *flag { "1" } else { "0" }), bool);
 // Not `u8`: a slice of it is one word.
-arg_by!(|number| number.to_string().into(), i8, i16, i32, i64, isize, u16, u32, u64, usize);
-arg_by!(|value| value.to_string().into(), f32, f64, StreamId, NodeId);
+impl_arg!(|number| number.to_string().into(), i8, i16, i32, i64, isize, u16, u32, u64, usize);
+impl_arg!(|value| value.to_string().into(), f32, f64, StreamId, NodeId);
 
 impl<const N: usize> Arg for [u8; N] {
     fn to_bytes(&self) -> Result<Bytes> {
@@ -64,8 +64,8 @@ impl<T: Arg + ?Sized> Arg for &T {
 
 impl<T: Serialize> Arg for Json<T> {
     fn to_bytes(&self) -> Result<Bytes> {
-        let refused = |error| Error::conversion(format_args!("cannot write JSON: {error}"));
-        serde_json::to_vec(&self.0).map(Bytes::from).map_err(refused)
+        let json_error = |error| Error::conversion(format_args!("cannot write JSON: {error}"));
+        serde_json::to_vec(&self.0).map(Bytes::from).map_err(json_error)
     }
 }
 
@@ -82,7 +82,7 @@ impl Args for () {
     }
 }
 
-macro_rules! args_of_each {
+macro_rules! impl_args_for_collections {
     ($([$($generics:tt)+] $type:ty),+) => {$(
         impl<$($generics)+> Args for $type {
             fn append_to(&self, words: &mut Vec<Bytes>) -> Result<()> {
@@ -92,7 +92,7 @@ macro_rules! args_of_each {
     )+};
 }
 
-args_of_each!(
+impl_args_for_collections!(
     [T: Args] Option<T>,
     [T: Args] Vec<T>,
     [T: Args] &Vec<T>,
@@ -121,7 +121,7 @@ macro_rules! args_of_tuples {
 
 args_of_tuples!(A B C D E F G H I J K L);
 
-pub(super) fn words_of(arguments: &impl Args) -> Result<Vec<Bytes>> {
+pub(super) fn encode_args(arguments: &impl Args) -> Result<Vec<Bytes>> {
     let mut words = Vec::new();
     arguments.append_to(&mut words)?;
     Ok(words)

@@ -52,7 +52,7 @@ pub struct Builder {
     http_tls: Option<Tls>,
     redis_tls: Option<Tls>,
     redis_socket: Option<PathBuf>,
-    mistake: Option<Error>,
+    first_error: Option<Error>,
 }
 
 impl Node {
@@ -62,15 +62,16 @@ impl Node {
     }
 }
 
-fn wrong(text: impl Display) -> Error {
+fn config_error(text: impl Display) -> Error {
     Error::new(ErrorKind::Config, text)
 }
 
 /// Prefers IPv4, which all clients of `localhost` reach.
 fn resolve(option: &str, address: impl ToSocketAddrs) -> Result<SocketAddr> {
-    let refused = |why: &dyn Display| wrong(format_args!("{option}: {why}; the form is IP:PORT"));
-    let addresses = address.to_socket_addrs().map_err(|error| refused(&error))?;
-    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| refused(&"no address"))
+    let invalid =
+        |why: &dyn Display| config_error(format_args!("{option}: {why}; the form is IP:PORT"));
+    let addresses = address.to_socket_addrs().map_err(|error| invalid(&error))?;
+    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| invalid(&"no address"))
 }
 
 impl Builder {
@@ -83,7 +84,7 @@ impl Builder {
 
     /// Joins the fleet of a URL such as `quorate://SECRET@game.internal`, and ignores `QUORATE_URL`.
     pub fn url(mut self, url: &str) -> Self {
-        self.url = self.note(url.parse::<Url>().map_err(Error::from));
+        self.url = self.defer_error(url.parse::<Url>().map_err(Error::from));
         self
     }
 
@@ -96,14 +97,14 @@ impl Builder {
     /// Serves the page, the health checks and the metrics at `address`. All processes of a machine may name the same one: one serves it,
     /// and another takes over when that one ends. [`Node::http_address`] tells which port 0 has become.
     pub fn http(mut self, address: impl ToSocketAddrs) -> Self {
-        self.http = self.note(resolve("http", address));
+        self.http = self.defer_error(resolve("http", address));
         self
     }
 
     /// Serves the Redis protocol at `address`, shared as with [`Builder::http`]. An address that other machines reach needs a password
     /// under `[resp]` in the [configuration file](Builder::config_file).
     pub fn redis(mut self, address: impl ToSocketAddrs) -> Self {
-        self.redis = self.note(resolve("redis", address));
+        self.redis = self.defer_error(resolve("redis", address));
         self
     }
 
@@ -134,10 +135,10 @@ impl Builder {
     /// Reads all other settings from a TOML file, in place of [`Builder::config`]. A table `[http]` or `[resp]` opens its port.
     pub fn config_file(mut self, path: impl AsRef<Path>) -> Self {
         let path = path.as_ref();
-        let refused = |why: &dyn Display| wrong(format_args!("{}: {why}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(|error| refused(&error));
-        let read = text.and_then(|text| Ports::read(&text).map_err(|error| refused(&error)));
-        (self.config, self.ports) = self.note(read).unwrap_or_default();
+        let invalid = |why: &dyn Display| config_error(format_args!("{}: {why}", path.display()));
+        let text = std::fs::read_to_string(path).map_err(|error| invalid(&error));
+        let parsed = text.and_then(|text| Ports::read(&text).map_err(|error| invalid(&error)));
+        (self.config, self.ports) = self.defer_error(parsed).unwrap_or_default();
         self
     }
 
@@ -177,9 +178,9 @@ impl Builder {
             let mut ports = std::mem::take(&mut self.ports);
             ports = self.http.into_iter().fold(ports, Ports::http);
             ports = self.redis.into_iter().fold(ports, Ports::redis);
-            self.lay_access_over(&mut ports)?;
-            ports.check().map_err(wrong)?;
-            let node = self.begin().await?;
+            self.apply_access_options(&mut ports)?;
+            ports.check().map_err(config_error)?;
+            let node = self.start_node().await?;
             if let Err(error) = serve(&node, &ports).await {
                 node.leave().await;
                 return Err(error);
@@ -196,8 +197,8 @@ impl Builder {
     /// # Panics
     /// When async code calls it.
     pub fn start_blocking(self) -> Result<TickHandle> {
-        let mut threads = tokio::runtime::Builder::new_multi_thread();
-        let runtime = threads.worker_threads(1).thread_name("quorate").enable_all().build();
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let runtime = builder.worker_threads(1).thread_name("quorate").enable_all().build();
         let runtime = runtime.map_err(|error| {
             Error::new(ErrorKind::Unavailable, format_args!("cannot start the runtime: {error}"))
         })?;
@@ -205,26 +206,28 @@ impl Builder {
     }
 
     /// Keeps the first mistake for the start.
-    fn note<T>(&mut self, outcome: Result<T>) -> Option<T> {
-        outcome.map_err(|error| self.mistake.get_or_insert(error)).ok()
+    fn defer_error<T>(&mut self, outcome: Result<T>) -> Option<T> {
+        outcome.map_err(|error| self.first_error.get_or_insert(error)).ok()
     }
 
-    async fn begin(self) -> Result<Node> {
-        let Self { mut config, cluster, url, is_alone, folder, keep_state, mistake, .. } = self;
-        mistake.map_or(Ok(()), Err)?;
+    async fn start_node(self) -> Result<Node> {
+        let Self { mut config, cluster, url, is_alone, folder, keep_state, first_error, .. } = self;
+        first_error.map_or(Ok(()), Err)?;
         config.node.restore = self.restore.or(config.node.restore);
         if let Some(name) = cluster {
             config.cluster.id = name.parse().map_err(rendezvous::Error::Name)?;
         }
         let has_peers = !config.node.seeds.is_empty() || config.cluster.bootstrap_expect != 1;
         if is_alone && (url.is_some() || has_peers) {
-            return Err(wrong("a node that is alone takes no url, seeds or bootstrap_expect"));
+            return Err(config_error(
+                "a node that is alone takes no url, seeds or bootstrap_expect",
+            ));
         }
         let url = if url.is_some() || is_alone { url } else { Url::from_env_for(&config)? };
         let is_configured = has_peers || config.can_be_joined() || config.node.data_dir.is_some();
         if url.is_none() && (is_alone || is_configured) {
             if folder.is_some() || keep_state.is_some() {
-                return Err(wrong(
+                return Err(config_error(
                     "folder and keep_state are for processes that find each other by themselves; set node.data_dir instead",
                 ));
             }
@@ -240,12 +243,12 @@ impl Builder {
 }
 
 impl Builder {
-    fn lay_access_over(&mut self, ports: &mut Ports) -> Result<()> {
+    fn apply_access_options(&mut self, ports: &mut Ports) -> Result<()> {
         if ports.http.is_none() && self.http_tls.is_some() {
-            return Err(wrong("http_tls needs the option http too"));
+            return Err(config_error("http_tls needs the option http too"));
         }
         if ports.resp.is_none() && (self.redis_tls.is_some() || self.redis_socket.is_some()) {
-            return Err(wrong("redis_tls and redis_socket need the option redis too"));
+            return Err(config_error("redis_tls and redis_socket need the option redis too"));
         }
         let (http, resp) = (&mut ports.http_access, &mut ports.resp_access);
         http.tls = self.http_tls.take().or(http.tls.take());
@@ -257,7 +260,7 @@ impl Builder {
 
 /// Opens the ports first, so that the page can say why the node is not ready.
 async fn serve(node: &Node, ports: &Ports) -> Result<()> {
-    ports.open(node).await.map_err(wrong)?;
+    ports.open(node).await.map_err(config_error)?;
     tokio::select! {
         biased;
         () = node.ready() => Ok(()),

@@ -14,7 +14,7 @@ use crate::consensus::Receipt;
 use crate::node::{Consistency, Node};
 
 /// Turns a reply into what the caller gets.
-pub(super) type Reader<T> = Box<dyn FnOnce(Reply) -> Result<T> + Send>;
+pub(super) type ReplyDecoder<T> = Box<dyn FnOnce(Reply) -> Result<T> + Send>;
 
 /// A call of [`Db`](super::Db) that gives a `T`. It does nothing until you await it, put it into a
 /// [transaction](super::Db::transaction), or give it to a [`TickHandle`](super::TickHandle).
@@ -26,18 +26,20 @@ pub(super) type Reader<T> = Box<dyn FnOnce(Reply) -> Result<T> + Send>;
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Call<T> {
     pub(super) node: Node,
-    pub(super) plan: Result<(Job, Reader<T>)>,
+    pub(super) plan: Result<(Job, ReplyDecoder<T>)>,
 }
 
 impl<T: FromValue> Call<T> {
     pub(super) fn new(node: Node, operation: Result<Operation>, consistency: Consistency) -> Self {
         let plan = operation.map(|operation| {
-            let (refused, executed) = effects(&operation.command);
-            let read: Reader<T> = Box::new(move |reply| {
-                let effect = if matches!(reply, Reply::Error(_)) { refused } else { executed };
-                Value::of(reply).and_then(T::from_value).map_err(|error| error.with(effect))
+            let (on_error, on_success) = effects(&operation.command);
+            let decode: ReplyDecoder<T> = Box::new(move |reply| {
+                let effect = if matches!(reply, Reply::Error(_)) { on_error } else { on_success };
+                Value::from_reply(reply)
+                    .and_then(T::from_value)
+                    .map_err(|error| error.with_effect(effect))
             });
-            (Job { request: Request::One(operation), consistency }, read)
+            (Job { request: Request::One(operation), consistency }, decode)
         });
         Self { node, plan }
     }
@@ -45,7 +47,7 @@ impl<T: FromValue> Call<T> {
 
 impl<T: Send + 'static> Call<T> {
     /// Takes the call apart, so that `node` can run it with others.
-    pub(super) fn plan_for(self, node: &Node) -> Result<(Job, Reader<T>)> {
+    pub(super) fn into_parts(self, node: &Node) -> Result<(Job, ReplyDecoder<T>)> {
         if self.node.id() != node.id() {
             let text =
                 format!("ERR a call of node {} was given to node {}", self.node.id(), node.id());
@@ -55,10 +57,10 @@ impl<T: Send + 'static> Call<T> {
     }
 
     /// Changes what the call gives.
-    pub fn map<U>(self, change: impl FnOnce(T) -> U + Send + 'static) -> Call<U> {
-        let plan = self.plan.map(|(job, read)| {
-            let read: Reader<U> = Box::new(|reply| read(reply).map(change));
-            (job, read)
+    pub fn map<U>(self, f: impl FnOnce(T) -> U + Send + 'static) -> Call<U> {
+        let plan = self.plan.map(|(job, decode)| {
+            let decode: ReplyDecoder<U> = Box::new(|reply| decode(reply).map(f));
+            (job, decode)
         });
         Call { node: self.node, plan }
     }
@@ -69,9 +71,9 @@ impl<T: Send + 'static> Call<T> {
     /// # Errors
     /// As the call itself.
     pub async fn with_receipt(self) -> Result<(T, Option<Receipt>)> {
-        let (job, read) = self.plan?;
+        let (job, decode) = self.plan?;
         let (reply, receipt) = job.run(&self.node).await?;
-        match read(reply) {
+        match decode(reply) {
             Ok(value) => Ok((value, receipt)),
             Err(error) => {
                 // An element that went back would fail each later worker too.

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::argument::words_of;
+use super::argument::encode_args;
 use super::{Arg, Args, Call, Error, ErrorKind, FromValue, Result};
 use crate::command::entry::{Binding, DATABASES};
 use crate::command::reply::Message;
@@ -73,7 +73,7 @@ impl Db {
 
     /// Sends any command on keys, given as its words: `db.call(("ZRANGE", "wins", 0, 9, "REV"))`. A blocking command waits.
     pub fn call<T: FromValue>(&self, words: impl Args) -> Call<T> {
-        self.prepare(words_of(&words).and_then(|words| self.parse(&words)))
+        self.prepare(encode_args(&words).and_then(|words| self.parse(&words)))
     }
 
     /// Runs a Lua script as one step. It finds `keys` in `KEYS` and `arguments` in `ARGV`. What it wrote before an error stays.
@@ -83,7 +83,7 @@ impl Db {
         keys: impl Args,
         arguments: impl Args,
     ) -> Call<T> {
-        match words_of(&keys) {
+        match encode_args(&keys) {
             Ok(keys) => self.call(("EVAL", script, keys.len(), keys, arguments)),
             Err(error) => self.prepare(Err(error)),
         }

@@ -70,12 +70,12 @@ impl Error {
         Self { kind, effect: Effect::None, text: text.to_string() }
     }
 
-    pub(super) const fn with(mut self, effect: Effect) -> Self {
+    pub(super) const fn with_effect(mut self, effect: Effect) -> Self {
         self.effect = effect;
         self
     }
 
-    fn of_start(is_configuration: bool, text: impl Display) -> Self {
+    fn start_failure(is_configuration: bool, text: impl Display) -> Self {
         Self::new(if is_configuration { ErrorKind::Config } else { ErrorKind::Unavailable }, text)
     }
 
@@ -121,7 +121,7 @@ impl From<node::Error> for Error {
         use node::Error::{ClusterDown, Stopped, TooLarge, TryAgain, Unknown};
         match error {
             TryAgain | ClusterDown { .. } => Self::new(ErrorKind::Unavailable, error),
-            Unknown => Self::new(ErrorKind::Unavailable, error).with(Effect::Unknown),
+            Unknown => Self::new(ErrorKind::Unavailable, error).with_effect(Effect::Unknown),
             TooLarge { .. } => Self::new(ErrorKind::Invalid, error),
             Stopped => Self::new(ErrorKind::Stopped, error),
         }
@@ -169,7 +169,7 @@ impl From<RequestError> for Error {
             E::Closed { .. } => ErrorKind::Stopped,
         };
         let effect = if error.effect_is_none() { Effect::None } else { Effect::Unknown };
-        Self::new(kind, error).with(effect)
+        Self::new(kind, error).with_effect(effect)
     }
 }
 
@@ -190,12 +190,12 @@ impl From<node::config::Error> for Error {
 
 impl From<StartError> for Error {
     fn from(error: StartError) -> Self {
-        Self::of_start(error.is_configuration(), error)
+        Self::start_failure(error.is_configuration(), error)
     }
 }
 
 impl From<rendezvous::Error> for Error {
     fn from(error: rendezvous::Error) -> Self {
-        Self::of_start(error.is_configuration(), error)
+        Self::start_failure(error.is_configuration(), error)
     }
 }

@@ -60,15 +60,17 @@ impl Job {
             },
             Request::Transaction { watched, operations } => {
                 // Below feature level 3 the log takes no messages, so they follow the writes.
-                let places = operations.iter().map(|it| message_of(it).cloned()).enumerate();
-                let messages: Vec<_> = places.filter_map(|(at, it)| Some((at, it?))).collect();
+                let indexed = operations.iter().map(|it| message_of(it).cloned()).enumerate();
+                let messages: Vec<_> =
+                    indexed.filter_map(|(index, it)| Some((index, it?))).collect();
                 let operations = operations.into_iter().filter(|it| message_of(it).is_none());
                 let request = Request::Transaction { watched, operations: operations.collect() };
                 let mut reply = execute_one(node, request).await?;
                 if let Reply::Array(replies) = &mut reply {
-                    for (place, message) in messages {
-                        publish(node, &message).map_err(|error| error.with(Effect::Applied))?;
-                        replies.insert(place.min(replies.len()), Reply::Ok);
+                    for (index, message) in messages {
+                        publish(node, &message)
+                            .map_err(|error| error.with_effect(Effect::Applied))?;
+                        replies.insert(index.min(replies.len()), Reply::Ok);
                     }
                 }
                 Ok((reply, None))
@@ -94,7 +96,7 @@ pub(super) async fn ready(node: &Node) -> Result<()> {
 pub(super) async fn execute(node: &Node, requests: Vec<Request>) -> Vec<Result<Reply>> {
     let writes: Vec<bool> = requests.iter().map(Request::is_write).collect();
     let replies = node.execute(requests).await.into_iter().zip(writes);
-    replies.map(|(reply, is_write)| reply.map_err(|error| unanswered(error, is_write))).collect()
+    replies.map(|(reply, is_write)| reply.map_err(|error| request_error(error, is_write))).collect()
 }
 
 async fn execute_one(node: &Node, request: Request) -> Result<Reply> {
@@ -110,7 +112,9 @@ async fn wait(node: &Node, operation: Operation) -> Result<(Reply, Option<Receip
         }
         Interrupt::Timeout
     };
-    node.wait_unconfirmed(operation, interrupt).await.map_err(|error| unanswered(error, is_write))
+    node.wait_unconfirmed(operation, interrupt)
+        .await
+        .map_err(|error| request_error(error, is_write))
 }
 
 fn publish(node: &Node, message: &Message) -> Result<()> {
@@ -125,6 +129,6 @@ const fn message_of(operation: &Operation) -> Option<&Message> {
 }
 
 /// A read has no effect, even when it shared a log entry whose outcome is unknown.
-fn unanswered(error: node::Error, is_write: bool) -> Error {
+fn request_error(error: node::Error, is_write: bool) -> Error {
     if error == node::Error::Unknown && !is_write { node::Error::TryAgain } else { error }.into()
 }

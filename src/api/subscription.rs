@@ -13,11 +13,11 @@ use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 
-use super::argument::words_of;
+use super::argument::encode_args;
 use super::{Args, Db, Error, ErrorKind, FromValue, Result, Value, job};
 use crate::pubsub::{self, Cause, Delivery, Kind, Lost, Policy, Subscriber};
 
-type Received = Result<Delivery, pubsub::Error>;
+type ReceiveResult = Result<Delivery, pubsub::Error>;
 
 /// A [`Stream`] of messages whose payload is a `T`. Dropping it unsubscribes.
 ///
@@ -38,7 +38,7 @@ type Received = Result<Delivery, pubsub::Error>;
 /// ```
 pub struct Subscription<T = Bytes> {
     subscriber: Arc<Subscriber>,
-    receiving: Option<BoxFuture<'static, Received>>,
+    pending_receive: Option<BoxFuture<'static, ReceiveResult>>,
     is_ended: bool,
     payload: PhantomData<fn() -> T>,
 }
@@ -60,7 +60,7 @@ impl Db {
     /// # Errors
     /// When no channel is given, a limit of `[pubsub]` is reached, or the node is not ready or has stopped.
     pub async fn subscribe<T: FromValue>(&self, channels: impl Args) -> Result<Subscription<T>> {
-        self.listen(Kind::Channel, words_of(&channels)?).await.map(Subscription::from)
+        self.listen(Kind::Channel, encode_args(&channels)?).await.map(Subscription::from)
     }
 
     /// Subscribes to the channels that match glob patterns, such as `room:*`.
@@ -68,7 +68,7 @@ impl Db {
     /// # Errors
     /// As [`Db::subscribe`].
     pub async fn psubscribe<T: FromValue>(&self, patterns: impl Args) -> Result<Subscription<T>> {
-        self.listen(Kind::Pattern, words_of(&patterns)?).await.map(Subscription::from)
+        self.listen(Kind::Pattern, encode_args(&patterns)?).await.map(Subscription::from)
     }
 
     async fn listen(&self, kind: Kind, names: Vec<Bytes>) -> Result<Subscriber> {
@@ -77,9 +77,9 @@ impl Db {
         }
         job::ready(&self.node).await?;
         let subscriber = self.node.subscriber();
-        let each =
+        let subscriptions =
             names.iter().map(|name| subscriber.subscribe_with(kind, name, Policy::DropOldest));
-        for subscription in each.collect::<Result<Vec<_>, _>>()? {
+        for subscription in subscriptions.collect::<Result<Vec<_>, _>>()? {
             subscription.in_effect().await;
         }
         Ok(subscriber)
@@ -101,7 +101,7 @@ impl<T: FromValue> Subscription<T> {
             return None;
         }
         let received = self.subscriber.try_receive().transpose()?;
-        self.read(received)
+        self.decode(received)
     }
 
     /// Gives the subscriber behind the stream, which can add and remove channels, choose a policy, and be made causal.
@@ -110,7 +110,7 @@ impl<T: FromValue> Subscription<T> {
         &self.subscriber
     }
 
-    fn read(&mut self, received: Received) -> Option<Result<Message<T>>> {
+    fn decode(&mut self, received: ReceiveResult) -> Option<Result<Message<T>>> {
         self.is_ended = received.is_err();
         match received {
             Ok(Delivery::Message(message)) => {
@@ -118,15 +118,15 @@ impl<T: FromValue> Subscription<T> {
                 let payload = T::from_value(Value::Bytes(message.payload));
                 Some(payload.map(|payload| Message { channel, payload }))
             }
-            Ok(Delivery::Lost(lost)) => Some(Err(missed(lost))),
+            Ok(Delivery::Lost(lost)) => Some(Err(loss_error(lost))),
             Err(pubsub::Error::Closed) => None,
             Err(error) => Some(Err(error.into())),
         }
     }
 }
 
-fn missed(Lost { cause, count }: Lost) -> Error {
-    let what =
+fn loss_error(Lost { cause, count }: Lost) -> Error {
+    let summary =
         count.map_or("messages may be lost".to_owned(), |n| format!("{n} messages are lost"));
     let why = match cause {
         Cause::Slow => "the subscription was read too slowly".to_owned(),
@@ -134,14 +134,14 @@ fn missed(Lost { cause, count }: Lost) -> Error {
         Cause::Links => "this node was out of touch with others".to_owned(),
         Cause::Keyspace => "this node skipped keyspace notifications".to_owned(),
     };
-    Error::new(ErrorKind::MessagesLost, format_args!("{what}: {why}"))
+    Error::new(ErrorKind::MessagesLost, format_args!("{summary}: {why}"))
 }
 
 /// Under [`Policy::Disconnect`], the stream also ends after the error that its reader was too slow.
 impl<T> From<Subscriber> for Subscription<T> {
     fn from(subscriber: Subscriber) -> Self {
         let subscriber = Arc::new(subscriber);
-        Self { subscriber, receiving: None, is_ended: false, payload: PhantomData }
+        Self { subscriber, pending_receive: None, is_ended: false, payload: PhantomData }
     }
 }
 
@@ -153,13 +153,13 @@ impl<T: FromValue> Stream for Subscription<T> {
         if this.is_ended {
             return Poll::Ready(None);
         }
-        let receiving = this.receiving.get_or_insert_with(|| {
+        let future = this.pending_receive.get_or_insert_with(|| {
             let subscriber = Arc::clone(&this.subscriber);
             Box::pin(async move { subscriber.receive().await })
         });
-        let received = ready!(receiving.as_mut().poll(context));
-        this.receiving = None;
-        Poll::Ready(this.read(received))
+        let received = ready!(future.as_mut().poll(context));
+        this.pending_receive = None;
+        Poll::Ready(this.decode(received))
     }
 }
 

@@ -19,9 +19,9 @@ use crate::consensus::Receipt;
 use crate::node::Node;
 
 /// How many bytes of calls may wait for their replies.
-const QUEUE_MAX: usize = 64 * 1024 * 1024;
+const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// What a call counts beside its words.
-const CALL_BYTES: usize = 512;
+const CALL_OVERHEAD: usize = 512;
 /// How many calls go to the node together.
 const BATCH_MAX: usize = 4096;
 
@@ -51,24 +51,24 @@ const BATCH_MAX: usize = 4096;
 pub struct TickHandle {
     node: Node,
     runtime: Handle,
-    space: Arc<Semaphore>,
-    queue: mpsc::Sender<Queued>,
+    capacity: Arc<Semaphore>,
+    queue: mpsc::Sender<QueuedCall>,
     /// Declared after `queue`, so that it is dropped when the queue is closed.
-    _owner: Option<Owner>,
+    _owner: Option<OwnedRuntime>,
 }
 
 /// The runtime of a handle that owns its node.
 #[derive(Debug)]
-struct Owner(Option<(Runtime, Node, JoinHandle<()>)>);
+struct OwnedRuntime(Option<(Runtime, Node, JoinHandle<()>)>);
 
 /// The result of a call that is under way. Dropping it does not cancel the call; an error is then logged as a warning.
 #[derive(Debug)]
 pub struct Pending<T>(Option<oneshot::Receiver<Result<T>>>);
 
-struct Queued {
+struct QueuedCall {
     job: Job,
-    answer: Box<dyn FnOnce(Result<Reply>) + Send>,
-    space: OwnedSemaphorePermit,
+    on_reply: Box<dyn FnOnce(Result<Reply>) + Send>,
+    permit: OwnedSemaphorePermit,
 }
 
 impl TickHandle {
@@ -80,14 +80,14 @@ impl TickHandle {
 
     pub(super) fn owning(node: Node, runtime: Runtime) -> Self {
         let (handle, worker) = Self::open(node.clone(), runtime.handle().clone());
-        Self { _owner: Some(Owner(Some((runtime, node, worker)))), ..handle }
+        Self { _owner: Some(OwnedRuntime(Some((runtime, node, worker)))), ..handle }
     }
 
     fn open(node: Node, runtime: Handle) -> (Self, JoinHandle<()>) {
-        let (queue, queued) = mpsc::channel(QUEUE_MAX / CALL_BYTES);
-        let worker = runtime.spawn(work(node.clone(), queued));
-        let space = Arc::new(Semaphore::new(QUEUE_MAX));
-        (Self { node, runtime, space, queue, _owner: None }, worker)
+        let (queue, receiver) = mpsc::channel(QUEUE_BYTES_MAX / CALL_OVERHEAD);
+        let worker = runtime.spawn(run_worker(node.clone(), receiver));
+        let capacity = Arc::new(Semaphore::new(QUEUE_BYTES_MAX));
+        (Self { node, runtime, capacity, queue, _owner: None }, worker)
     }
 
     /// Gives the node.
@@ -105,14 +105,15 @@ impl TickHandle {
     /// Sends a call, and returns at once. Calls take effect in the order in which they were sent. A blocking call does not hold up
     /// later ones. When 64 MiB of calls wait, further ones fail with [`ErrorKind::Unavailable`].
     pub fn send<T: Send + 'static>(&self, call: Call<T>) -> Pending<T> {
-        let (done, result) = oneshot::channel();
-        match call.plan_for(&self.node).and_then(|plan| Ok((self.reserve(&plan.0)?, plan))) {
-            Ok((space, (job, read))) => {
-                let answer = Box::new(|reply: Result<Reply>| deliver(done, reply.and_then(read)));
+        let (result_tx, result) = oneshot::channel();
+        match call.into_parts(&self.node).and_then(|plan| Ok((self.reserve(&plan.0)?, plan))) {
+            Ok((permit, (job, decode))) => {
+                let on_reply =
+                    Box::new(|reply: Result<Reply>| deliver(result_tx, reply.and_then(decode)));
                 // It fails only when the runtime has ended, which `Pending` reports.
-                let _ended = self.queue.try_send(Queued { job, answer, space });
+                let _ended = self.queue.try_send(QueuedCall { job, on_reply, permit });
             }
-            Err(error) => deliver(done, Err(error)),
+            Err(error) => deliver(result_tx, Err(error)),
         }
         Pending(Some(result))
     }
@@ -122,8 +123,8 @@ impl TickHandle {
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
-        let (done, result) = oneshot::channel();
-        self.runtime.spawn(async { deliver(done, work.await) });
+        let (result_tx, result) = oneshot::channel();
+        self.runtime.spawn(async { deliver(result_tx, work.await) });
         Pending(Some(result))
     }
 
@@ -136,19 +137,19 @@ impl TickHandle {
     }
 
     fn reserve(&self, job: &Job) -> Result<OwnedSemaphorePermit> {
-        let size = codec::size_of(&job.request).saturating_add(CALL_BYTES);
+        let size = codec::size_of(&job.request).saturating_add(CALL_OVERHEAD);
         let permits = u32::try_from(size).unwrap_or(u32::MAX);
-        Arc::clone(&self.space).try_acquire_many_owned(permits).map_err(|_| {
-            let waiting = QUEUE_MAX - self.space.available_permits();
+        Arc::clone(&self.capacity).try_acquire_many_owned(permits).map_err(|_| {
+            let waiting = QUEUE_BYTES_MAX - self.capacity.available_permits();
             let text = format!(
-                "TRYAGAIN {waiting} bytes of calls wait, this one has {size}, and the limit is {QUEUE_MAX}; it had no effect"
+                "TRYAGAIN {waiting} bytes of calls wait, this one has {size}, and the limit is {QUEUE_BYTES_MAX}; it had no effect"
             );
             Error::new(ErrorKind::Unavailable, text)
         })
     }
 }
 
-impl Drop for Owner {
+impl Drop for OwnedRuntime {
     fn drop(&mut self) {
         let Some((runtime, node, worker)) = self.0.take() else { return };
         let leave = move || {
@@ -170,7 +171,7 @@ impl<T> Pending<T> {
         let result = match self.0.as_mut()?.try_recv() {
             Ok(result) => result,
             Err(TryRecvError::Empty) => return None,
-            Err(TryRecvError::Closed) => Err(abandoned()),
+            Err(TryRecvError::Closed) => Err(task_ended_error()),
         };
         self.0 = None;
         Some(result)
@@ -184,9 +185,9 @@ impl<T> Pending<T> {
     /// # Panics
     /// When async code calls it.
     pub fn wait(mut self) -> Result<T> {
-        let taken = || Error::new(ErrorKind::Invalid, "the result was taken already");
-        let result = self.0.take().ok_or_else(|| taken().with(Effect::Unknown))?;
-        result.blocking_recv().unwrap_or_else(|_| Err(abandoned()))
+        let already_taken = || Error::new(ErrorKind::Invalid, "the result was taken already");
+        let result = self.0.take().ok_or_else(|| already_taken().with_effect(Effect::Unknown))?;
+        result.blocking_recv().unwrap_or_else(|_| Err(task_ended_error()))
     }
 }
 
@@ -200,13 +201,13 @@ impl<T> Drop for Pending<T> {
     }
 }
 
-fn abandoned() -> Error {
+fn task_ended_error() -> Error {
     let text = "UNKNOWN the task of this call has ended; the call may have had its effect";
-    Error::new(ErrorKind::Stopped, text).with(Effect::Unknown)
+    Error::new(ErrorKind::Stopped, text).with_effect(Effect::Unknown)
 }
 
-fn deliver<T>(done: oneshot::Sender<Result<T>>, result: Result<T>) {
-    if let Err(Err(error)) = done.send(result) {
+fn deliver<T>(result_tx: oneshot::Sender<Result<T>>, result: Result<T>) {
+    if let Err(Err(error)) = result_tx.send(result) {
         warn_unread(&error);
     }
 }
@@ -216,45 +217,46 @@ fn warn_unread(error: &Error) {
 }
 
 /// Sends the queued calls in their order, until the handle is dropped and the queue is empty.
-async fn work(node: Node, mut queue: mpsc::Receiver<Queued>) {
-    let mut taken = Vec::new();
-    while queue.recv_many(&mut taken, BATCH_MAX).await > 0 {
+async fn run_worker(node: Node, mut queue: mpsc::Receiver<QueuedCall>) {
+    let mut calls = Vec::new();
+    while queue.recv_many(&mut calls, BATCH_MAX).await > 0 {
         if let Err(error) = job::ready(&node).await {
-            taken.drain(..).for_each(|queued| (queued.answer)(Err(error.clone())));
+            calls.drain(..).for_each(|queued| (queued.on_reply)(Err(error.clone())));
         }
         let mut batch = Vec::new();
-        for queued in taken.drain(..) {
+        for queued in calls.drain(..) {
             if queued.job.can_be_batched(&node) {
                 batch.push(queued);
                 continue;
             }
-            run_together(&node, std::mem::take(&mut batch)).await;
+            run_batch(&node, std::mem::take(&mut batch)).await;
             if queued.job.is_blocking() {
-                tokio::spawn(run_alone(node.clone(), queued));
+                tokio::spawn(run_one(node.clone(), queued));
             } else {
-                run_alone(node.clone(), queued).await;
+                run_one(node.clone(), queued).await;
             }
         }
-        run_together(&node, batch).await;
+        run_batch(&node, batch).await;
     }
 }
 
-async fn run_together(node: &Node, batch: Vec<Queued>) {
+async fn run_batch(node: &Node, batch: Vec<QueuedCall>) {
     if batch.is_empty() {
         return;
     }
-    let parts = batch.into_iter().map(|it| (it.job.request, (it.answer, it.space)));
-    let (requests, answers): (Vec<_>, Vec<_>) = parts.unzip();
-    for (reply, (answer, space)) in job::execute(node, requests).await.into_iter().zip(answers) {
-        drop(space);
-        answer(reply);
+    let parts = batch.into_iter().map(|it| (it.job.request, (it.on_reply, it.permit)));
+    let (requests, callbacks): (Vec<_>, Vec<_>) = parts.unzip();
+    for (reply, (on_reply, permit)) in job::execute(node, requests).await.into_iter().zip(callbacks)
+    {
+        drop(permit);
+        on_reply(reply);
     }
 }
 
-async fn run_alone(node: Node, Queued { job, answer, space }: Queued) {
+async fn run_one(node: Node, QueuedCall { job, on_reply, permit }: QueuedCall) {
     let outcome = job.run(&node).await;
-    drop(space);
-    answer(outcome.map(|(reply, receipt)| {
+    drop(permit);
+    on_reply(outcome.map(|(reply, receipt)| {
         receipt.into_iter().for_each(Receipt::confirm);
         reply
     }));

@@ -4,8 +4,8 @@
 
 use std::vec;
 
-use super::argument::words_of;
-use super::call::Reader;
+use super::argument::encode_args;
+use super::call::ReplyDecoder;
 use super::job::{Job, ready};
 use super::{Args, Call, Db, Effect, Error, ErrorKind, Result, Value};
 use crate::command::{Command, Operation, Reply, Request, Watched};
@@ -61,7 +61,7 @@ impl Db {
     /// ```
     pub fn transaction<C: Calls>(&self, calls: C) -> Call<C::Output> {
         let plan = self.join(Vec::new(), calls).map(|(job, read)| {
-            let read: Reader<_> = Box::new(|reply| read(reply)?.ok_or_else(incomplete));
+            let read: ReplyDecoder<_> = Box::new(|reply| read(reply)?.ok_or_else(incomplete_reply));
             (job, read)
         });
         Call { node: self.node.clone(), plan }
@@ -72,13 +72,13 @@ impl Db {
     /// # Errors
     /// When a key is too long, or the cluster does not answer.
     pub async fn watch(&self, keys: impl Args) -> Result<Watch> {
-        let (keys, database) = (words_of(&keys)?, self.database);
+        let (keys, database) = (encode_args(&keys)?, self.database);
         self.check_database()?;
-        let words = words_of(&("EXISTS", &keys))?;
+        let words = encode_args(&("EXISTS", &keys))?;
         Command::check_keys(&words, self.node.key_max())?;
         ready(&self.node).await?;
         let revision = self.node.watch(database, &keys).await;
-        let revision = revision.map_err(|error| Error::from(error).with(Effect::None))?;
+        let revision = revision.map_err(|error| Error::from(error).with_effect(Effect::None))?;
         let watched = keys.into_iter().map(|key| Watched { database, key, revision }).collect();
         Ok(Watch { db: self.clone(), watched })
     }
@@ -87,15 +87,17 @@ impl Db {
         &self,
         watched: Vec<Watched>,
         calls: C,
-    ) -> Result<(Job, Reader<Option<C::Output>>)> {
+    ) -> Result<(Job, ReplyDecoder<Option<C::Output>>)> {
         let mut operations = Vec::new();
         let split = calls.join(&self.node, &mut operations)?;
         let writes = operations.iter().any(|operation| operation.command.is_write());
         let effect = if writes { Effect::Applied } else { Effect::None };
         let read = Box::new(move |reply| {
             // Any other reply says that nothing was executed: an error, or nil after a change of a watched key.
-            let Reply::Array(replies) = reply else { return Value::of(reply).map(|_| None) };
-            split(&mut replies.into_iter()).map(Some).map_err(|error| error.with(effect))
+            let Reply::Array(replies) = reply else {
+                return Value::from_reply(reply).map(|_| None);
+            };
+            split(&mut replies.into_iter()).map(Some).map_err(|error| error.with_effect(effect))
         });
         let (request, consistency) =
             (Request::Transaction { watched, operations }, self.consistency);
@@ -110,20 +112,20 @@ impl Watch {
     }
 }
 
-fn incomplete() -> Error {
-    Error::conversion("the reply of a transaction is incomplete").with(Effect::Unknown)
+fn incomplete_reply() -> Error {
+    Error::conversion("the reply of a transaction is incomplete").with_effect(Effect::Unknown)
 }
 
 impl<T: Send + 'static> Calls for Call<T> {
     type Output = T;
 
     fn join(self, node: &Node, operations: &mut Vec<Operation>) -> Result<Splitter<T>> {
-        let (job, read) = self.plan_for(node)?;
+        let (job, read) = self.into_parts(node)?;
         let Request::One(operation) = job.request else {
             return Err(Error::new(ErrorKind::Invalid, "ERR transactions cannot be nested"));
         };
         operations.push(operation);
-        Ok(Box::new(|replies| read(replies.next().ok_or_else(incomplete)?)))
+        Ok(Box::new(|replies| read(replies.next().ok_or_else(incomplete_reply)?)))
     }
 }
 
@@ -131,9 +133,9 @@ impl<C: Calls> Calls for Vec<C> {
     type Output = Vec<C::Output>;
 
     fn join(self, node: &Node, operations: &mut Vec<Operation>) -> Result<Splitter<Self::Output>> {
-        let each = self.into_iter().map(|calls| calls.join(node, operations));
-        let each = each.collect::<Result<Vec<_>>>()?;
-        Ok(Box::new(|replies| each.into_iter().map(|split| split(replies)).collect()))
+        let splitters = self.into_iter().map(|calls| calls.join(node, operations));
+        let splitters = splitters.collect::<Result<Vec<_>>>()?;
+        Ok(Box::new(|replies| splitters.into_iter().map(|split| split(replies)).collect()))
     }
 }
 

@@ -63,7 +63,7 @@ pub trait FromValue: Sized + Send + 'static {
 
 impl Value {
     /// Fails with the first error that the reply holds.
-    pub(super) fn of(reply: Reply) -> Result<Self> {
+    pub(super) fn from_reply(reply: Reply) -> Result<Self> {
         Ok(match reply {
             Reply::Ok => Self::Bytes("OK".into()),
             Reply::Status(text) => Self::Bytes(text.into()),
@@ -78,23 +78,23 @@ impl Value {
             | Reply::Map(items)
             | Reply::Pairs(items)
             | Reply::Keyed(items) => {
-                Self::Array(items.into_iter().map(Self::of).collect::<Result<_>>()?)
+                Self::Array(items.into_iter().map(Self::from_reply).collect::<Result<_>>()?)
             }
-            Reply::Published(_, reply) => Self::of(*reply)?,
+            Reply::Published(_, reply) => Self::from_reply(*reply)?,
             Reply::Error(error) => return Err(Error::new(ErrorKind::Refused, error)),
         })
     }
 
     /// The error for a value that is no `T`. It leaves out the content of strings, which may be secret.
     fn mismatch<T>(&self) -> Error {
-        let found = match self {
+        let actual = match self {
             Self::Nil => "nil".to_owned(),
             Self::Integer(number) => format!("the integer {number}"),
             Self::Double(number) => format!("the score {number}"),
             Self::Bytes(bytes) => format!("a string of {} bytes", bytes.len()),
             Self::Array(items) => format!("an array of {} items", items.len()),
         };
-        Error::conversion(format_args!("cannot read {found} as {}", type_name::<T>()))
+        Error::conversion(format_args!("cannot read {actual} as {}", type_name::<T>()))
     }
 
     fn parse<T: FromStr>(&self) -> Result<T> {

@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 
 use super::error::Error;
 use crate::node::config::{BridgeConfig, Password};
-use crate::transport::outside::TlsClient;
+use crate::transport::tls_client::TlsClient;
 
 /// A Redis.
 #[derive(Debug)]
@@ -38,13 +38,13 @@ impl Address {
             Some(path) => Some(Password::read(path).map_err(|error| {
                 Error::File(io::Error::other(format!("{}: {error}", path.display())))
             })?),
-            None => decoded(password)?.map(Password::new),
+            None => percent_decode(password)?.map(Password::new),
         };
         if !user.is_empty() && password.is_none() {
             return Err(Error::Url("it has a user and no password"));
         }
         let (host, port) = host_and_port(rest)?;
-        Ok(Some(Self { host, port, user: decoded(user)?, password, tls }))
+        Ok(Some(Self { host, port, user: percent_decode(user)?, password, tls }))
     }
 }
 
@@ -63,15 +63,15 @@ fn tls(config: &BridgeConfig) -> io::Result<TlsClient> {
 }
 
 fn host_and_port(text: &str) -> Result<(String, u16), Error> {
-    let (place, database) = text.split_once('/').unwrap_or((text, ""));
+    let (authority, database) = text.split_once('/').unwrap_or((text, ""));
     if !matches!(database, "" | "0") {
         return Err(Error::Url("it has a path, but all databases are moved"));
     }
-    let (host, port) = match place.rsplit_once(':') {
+    let (host, port) = match authority.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => {
             (host, port.parse().map_err(|_| Error::Url("its port is not a number up to 65535"))?)
         }
-        _ => (place, 6379),
+        _ => (authority, 6379),
     };
     match host.trim_matches(['[', ']']) {
         "" => Err(Error::Url("it has no host")),
@@ -79,7 +79,7 @@ fn host_and_port(text: &str) -> Result<(String, u16), Error> {
     }
 }
 
-fn decoded(text: &str) -> Result<Option<String>, Error> {
+fn percent_decode(text: &str) -> Result<Option<String>, Error> {
     let text = percent_decode_str(text).decode_utf8();
     let text = text.map_err(|_| Error::Url("its user or password is not UTF-8"))?;
     Ok((!text.is_empty()).then(|| text.into_owned()))

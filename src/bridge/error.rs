@@ -84,7 +84,7 @@ pub enum Error {
 
 impl Error {
     pub(super) fn redis(reply: &[u8]) -> Self {
-        let shown = reply.get(..256).unwrap_or(reply);
-        Self::Redis { reply: String::from_utf8_lossy(shown).trim().to_owned() }
+        let excerpt = reply.get(..256).unwrap_or(reply);
+        Self::Redis { reply: String::from_utf8_lossy(excerpt).trim().to_owned() }
     }
 }

@@ -25,9 +25,9 @@ pub(super) fn operations(had_any: bool, codes: Vec<Bytes>) -> impl Iterator<Item
 
 /// The names of the cluster's libraries that Redis may have.
 #[derive(Default)]
-pub(super) struct Sent(BTreeSet<Bytes>);
+pub(super) struct SentLibraries(BTreeSet<Bytes>);
 
-impl Sent {
+impl SentLibraries {
     pub(super) fn of(libraries: &Libraries) -> Self {
         Self(libraries.iter().map(|library| library.name.clone()).collect())
     }
@@ -37,30 +37,33 @@ impl Sent {
         &mut self,
         link: &mut Link,
         before: Option<&Libraries>,
-        now: &Libraries,
+        current: &Libraries,
     ) -> Result<Option<String>, Error> {
-        if before.is_some_and(|before| before.is_shared_with(now)) {
+        if before.is_some_and(|before| before.is_shared_with(current)) {
             return Ok(None);
         }
-        let mut refused = None;
-        let gone: Vec<_> = self.0.iter().filter(|name| now.get(name).is_none()).cloned().collect();
-        for name in gone {
-            let why = refusal(link.ask(&[b"FUNCTION", b"DELETE", &name]).await)?;
+        let mut rejection = None;
+        let deleted: Vec<_> =
+            self.0.iter().filter(|name| current.get(name).is_none()).cloned().collect();
+        for name in deleted {
+            let reason = refusal(link.request(&[b"FUNCTION", b"DELETE", &name]).await)?;
             // A Redis without functions has none to delete.
-            match why.filter(|why| !why.contains("not found") && !why.contains("unknown command")) {
+            match reason.filter(|reason| {
+                !reason.contains("not found") && !reason.contains("unknown command")
+            }) {
                 None => drop(self.0.take(&name)),
-                why => refused = why,
+                reason => rejection = reason,
             }
         }
         let is_new = |it: &&Library| before.and_then(|before| before.get(&it.name)) != Some(*it);
-        let changed: Vec<_> = now.iter().filter(is_new).collect();
+        let changed: Vec<_> = current.iter().filter(is_new).collect();
         if !changed.is_empty() {
             self.0.extend(changed.iter().map(|library| library.name.clone()));
             // Together, because a function may have moved from one to another.
             let payload = rdb::dump_libraries(changed.iter().map(|library| &*library.code));
-            let restored = link.ask(&[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"]).await;
-            refused = refusal(restored)?.or(refused);
+            let restored = link.request(&[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"]).await;
+            rejection = refusal(restored)?.or(rejection);
         }
-        Ok(refused.map(|why| format!("Redis has refused a change of functions: {why}")))
+        Ok(rejection.map(|reason| format!("Redis has refused a change of functions: {reason}")))
     }
 }

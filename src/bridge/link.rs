@@ -18,13 +18,13 @@ use super::error::Error;
 use crate::resp::{Encoder, Value, Version, decode_value, split_reply};
 
 /// What `CLIENT LIST` of the Redis calls these connections.
-pub(super) const NAME: &str = "quorate-bridge";
+pub(super) const CLIENT_NAME: &str = "quorate-bridge";
 /// How long a connection and its login may take.
-const OPEN_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long Redis may be silent when it owes something. Source: Redis 7.2, `repl-timeout`.
-pub(super) const QUIET_MAX: Duration = Duration::from_secs(60);
+pub(super) const IO_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait before a broken connection is made again.
-pub(super) const RETRY: Duration = Duration::from_millis(250);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for T {}
@@ -62,27 +62,27 @@ pub(super) struct Link {
 }
 
 /// Gives up `work` after `most`.
-pub(super) async fn within<T>(
-    most: Duration,
+pub(super) async fn with_timeout<T>(
+    limit: Duration,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    timeout(most, work).await.map_err(|_| silent(most))?
+    timeout(limit, work).await.map_err(|_| timed_out(limit))?
 }
 
-pub(super) fn silent(time: Duration) -> Error {
+pub(super) fn timed_out(time: Duration) -> Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {time:?}")).into()
 }
 
 impl Link {
     pub(super) async fn open(address: &Address) -> Result<Self, Error> {
-        within(OPEN_MAX, Box::pin(Self::log_in(address))).await
+        with_timeout(CONNECT_TIMEOUT, Box::pin(Self::log_in(address))).await
     }
 
     async fn log_in(address: &Address) -> Result<Self, Error> {
         let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
         stream.set_nodelay(true)?;
-        let pause = Duration::from_secs(5);
-        let keepalive = TcpKeepalive::new().with_time(pause).with_interval(pause);
+        let interval = Duration::from_secs(5);
+        let keepalive = TcpKeepalive::new().with_time(interval).with_interval(interval);
         SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
         let socket: Box<dyn Socket> = match &address.tls {
             Some(tls) => Box::new(tls.connect(&address.host, stream).await?),
@@ -91,16 +91,17 @@ impl Link {
         let mut link = Self { socket, buffer: BytesMut::new() };
         if let Some(password) = &address.password {
             let user = address.user.as_deref().map(str::as_bytes);
-            link.ask(&[&[&b"AUTH"[..]], user.as_slice(), &[password.reveal()]].concat()).await?;
+            link.request(&[&[&b"AUTH"[..]], user.as_slice(), &[password.reveal()]].concat())
+                .await?;
         }
         // A user who may not name a connection can still follow.
-        link.send(&Pipeline::of(&[b"CLIENT", b"SETNAME", NAME.as_bytes()])).await?;
+        link.send(&Pipeline::of(&[b"CLIENT", b"SETNAME", CLIENT_NAME.as_bytes()])).await?;
         link.frame().await?;
         Ok(link)
     }
 
     pub(super) async fn send(&mut self, pipeline: &Pipeline) -> Result<(), Error> {
-        within(QUIET_MAX, async {
+        with_timeout(IO_TIMEOUT, async {
             self.socket.write_all(&pipeline.bytes).await?;
             Ok(self.socket.flush().await?)
         })
@@ -112,18 +113,18 @@ impl Link {
         self.send(pipeline).await?;
         let mut last = Value::Nil;
         for _ in 0..pipeline.count {
-            last = within(QUIET_MAX, self.value()).await?;
+            last = with_timeout(IO_TIMEOUT, self.value()).await?;
         }
         Ok(last)
     }
 
-    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<Value, Error> {
+    pub(super) async fn request(&mut self, words: &[&[u8]]) -> Result<Value, Error> {
         self.run(&Pipeline::of(words)).await
     }
 
     /// Asks for a text, such as that of `INFO`.
     pub(super) async fn text(&mut self, words: &[&[u8]]) -> Result<String, Error> {
-        let reply = self.ask(words).await?;
+        let reply = self.request(words).await?;
         let Value::Bulk(text) = reply else {
             return Err(Error::redis(format!("{reply:?}").as_bytes()));
         };
@@ -182,7 +183,7 @@ impl Link {
             } else if self.buffer.len() > LINE_MAX {
                 return Err(Error::redis(&self.buffer));
             } else {
-                within(QUIET_MAX, self.fill()).await?;
+                with_timeout(IO_TIMEOUT, self.fill()).await?;
             }
         }
     }

@@ -12,10 +12,10 @@
 
 mod address;
 mod error;
+mod key_import;
 mod libraries;
 mod link;
-mod messages;
-mod parts;
+mod message_relay;
 mod proxy;
 mod refusals;
 mod replica;
@@ -35,11 +35,11 @@ use tokio::task::JoinSet;
 
 use self::address::Address;
 pub use self::error::Error;
-pub(crate) use self::proxy::{Proxy, Verbatim};
+pub(crate) use self::proxy::{Proxy, RawCommand};
 use self::shared::{Activity, Shared};
-use self::stages::Asker;
 pub use self::stages::Order;
-pub(crate) use self::switch::Pass;
+use self::stages::ReplySender;
+pub(crate) use self::switch::RoutePermit;
 use self::switch::Switch;
 use crate::node::config::BridgeConfig;
 use crate::node::{self, Node};
@@ -48,7 +48,7 @@ use crate::node::{self, Node};
 #[derive(Clone, Debug)]
 pub struct Bridge {
     shared: Arc<Shared>,
-    orders: mpsc::Sender<(Order, Asker)>,
+    orders: mpsc::Sender<(Order, ReplySender)>,
     failure: watch::Receiver<Option<String>>,
     _task: Arc<JoinSet<()>>,
 }
@@ -68,17 +68,17 @@ impl Bridge {
     /// As [`Bridge::check`]. What goes wrong later is told by [`Bridge::failed`].
     pub fn start(node: &Node) -> Result<Option<Self>, Error> {
         let Some(address) = Address::read(&node.config().bridge)? else { return Ok(None) };
-        let (switch, held) = Switch::new();
+        let (switch, paused) = Switch::new();
         let activity = Mutex::new(Activity::Starting);
-        let lacking = Mutex::default();
-        let shared = Arc::new(Shared { node: node.clone(), address, switch, activity, lacking });
+        let divergence = Mutex::default();
+        let shared = Arc::new(Shared { node: node.clone(), address, switch, activity, divergence });
         let (orders, inbox) = mpsc::channel(1);
-        let (failed, failure) = watch::channel(None);
-        let running = Box::pin(stages::run(Arc::clone(&shared), held, inbox));
+        let (failure_tx, failure) = watch::channel(None);
+        let driver = Box::pin(stages::run(Arc::clone(&shared), paused, inbox));
         let mut task = JoinSet::new();
         task.spawn(async move {
-            let Err(error) = running.await;
-            failed.send_replace(Some(error.to_string()));
+            let Err(error) = driver.await;
+            failure_tx.send_replace(Some(error.to_string()));
         });
         Ok(Some(Self { shared, orders, failure, _task: Arc::new(task) }))
     }
@@ -98,8 +98,8 @@ impl Bridge {
     /// # Cancel safety
     /// An order that was begun is completed.
     pub async fn order(&self, order: Order) -> Result<Option<String>, Error> {
-        let (asker, outcome) = oneshot::channel();
-        self.orders.send((order, asker)).await.map_err(|_| node::Error::Stopped)?;
+        let (reply_tx, outcome) = oneshot::channel();
+        self.orders.send((order, reply_tx)).await.map_err(|_| node::Error::Stopped)?;
         outcome.await.map_err(|_| node::Error::Stopped)?
     }
 
@@ -118,8 +118,12 @@ impl Bridge {
     /// Safe.
     pub async fn failed(&self) -> String {
         let mut failure = self.failure.clone();
-        let why = failure.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
-        format!("bridge to {}: {}", self.shared.address, why.as_deref().unwrap_or("it has ended"))
+        let reason = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        format!(
+            "bridge to {}: {}",
+            self.shared.address,
+            reason.as_deref().unwrap_or("it has ended")
+        )
     }
 
     /// Makes the way of one client, whose replies may have `replies_max` bytes at a time.

@@ -11,20 +11,20 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::time::timeout;
 
 use super::error::Error;
-use super::link::{Link, Pipeline, QUIET_MAX, within};
+use super::link::{IO_TIMEOUT, Link, Pipeline, with_timeout};
 use super::shared::Shared;
-use super::switch::Pass;
+use super::switch::RoutePermit;
 use crate::command::ScriptCommand;
 use crate::command::script::ScriptName;
 use crate::node::Interrupt;
 use crate::resp::{Encoder, Value, Version, split_reply};
 
 /// How soon Redis is asked again to unblock a client. The first request may overtake the command that blocks.
-const UNBLOCK_AGAIN: Duration = Duration::from_millis(20);
+const UNBLOCK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A command as its client has sent it.
 #[derive(Debug)]
-pub(crate) struct Verbatim {
+pub(crate) struct RawCommand {
     pub(crate) database: u8,
     pub(crate) words: Vec<Bytes>,
 }
@@ -46,40 +46,46 @@ pub(crate) struct Proxy {
     /// How many bytes the replies to one call may have.
     replies_max: u64,
     /// The turn of the switch in which the client began to watch keys. None if the watch was lost with a connection.
-    watched_in: Option<u64>,
+    watch_generation: Option<u64>,
 }
 
 impl Proxy {
     pub(super) const fn new(shared: Arc<Shared>, replies_max: u64) -> Self {
-        Self { shared, upstream: None, version: Version::Resp2, replies_max, watched_in: None }
+        Self {
+            shared,
+            upstream: None,
+            version: Version::Resp2,
+            replies_max,
+            watch_generation: None,
+        }
     }
 
     /// Waits until commands may run, and tells where. Replies of Redis will be in `version`.
-    pub(crate) async fn pass(&mut self, version: Version) -> Pass {
+    pub(crate) async fn acquire(&mut self, version: Version) -> RoutePermit {
         self.version = version;
-        let pass = self.shared.switch.pass().await;
+        let pass = self.shared.switch.permit().await;
         if !pass.is_redis() {
             self.upstream = None;
         } else if self.upstream.as_mut().is_none_or(|it| it.link.discard().is_err()) {
-            (self.upstream, self.watched_in) = (None, None);
+            (self.upstream, self.watch_generation) = (None, None);
         }
         pass
     }
 
     /// Notes that the client watches its first keys.
-    pub(crate) fn begin_watch(&mut self, pass: &Pass) {
-        self.watched_in = Some(pass.turns());
+    pub(crate) fn begin_watch(&mut self, pass: &RoutePermit) {
+        self.watch_generation = Some(pass.generation());
     }
 
     /// Tells whether the side that takes writes has seen all changes since [`Proxy::begin_watch`].
-    pub(crate) fn is_watching(&self, pass: &Pass) -> bool {
-        self.watched_in == Some(pass.turns())
+    pub(crate) fn is_watching(&self, pass: &RoutePermit) -> bool {
+        self.watch_generation == Some(pass.generation())
     }
 
     /// Runs commands of one database, and gives their replies.
-    pub(crate) async fn execute(&mut self, commands: &[Verbatim]) -> Vec<BytesMut> {
+    pub(crate) async fn execute(&mut self, commands: &[RawCommand]) -> Vec<BytesMut> {
         let Some(first) = commands.first() else { return Vec::new() };
-        self.keep_scripts(commands).await;
+        self.cache_scripts(commands).await;
         let mut pipeline = Pipeline::default();
         commands.iter().for_each(|command| push(&mut pipeline, command));
         self.exchange(first.database, &pipeline).await
@@ -88,10 +94,10 @@ impl Proxy {
     /// Runs a transaction. Gives the replies of its commands, or the reply to `EXEC` if it has not run.
     pub(crate) async fn transact(
         &mut self,
-        commands: &[Verbatim],
+        commands: &[RawCommand],
         is_watched: bool,
     ) -> Result<Vec<BytesMut>, BytesMut> {
-        self.keep_scripts(commands).await;
+        self.cache_scripts(commands).await;
         let mut pipeline =
             if is_watched { Pipeline::default() } else { Pipeline::of(&[b"UNWATCH"]) };
         pipeline.push(&[b"MULTI"]);
@@ -116,7 +122,7 @@ impl Proxy {
     /// Cancel safety: the connection to Redis ends, and the wait with it.
     pub(crate) async fn wait(
         &mut self,
-        command: &Verbatim,
+        command: &RawCommand,
         interrupt: impl Future<Output = Interrupt>,
     ) -> BytesMut {
         let mut pipeline = Pipeline::default();
@@ -127,18 +133,18 @@ impl Proxy {
         };
         let reply = tokio::select! {
             reply = upstream.link.frame() => reply,
-            how = interrupt => within(QUIET_MAX, self.unblock(&mut upstream, how)).await,
+            mode = interrupt => with_timeout(IO_TIMEOUT, self.unblock(&mut upstream, mode)).await,
         };
         self.upstream = reply.is_ok().then_some(upstream);
-        reply.unwrap_or_else(|error| unknown(&error))
+        reply.unwrap_or_else(|error| outcome_unknown(&error))
     }
 
-    async fn unblock(&self, upstream: &mut Upstream, how: Interrupt) -> Result<BytesMut, Error> {
-        let how: &[u8] = if how == Interrupt::Error { b"ERROR" } else { b"TIMEOUT" };
-        let (mut other, id) = (self.shared.link().await?, upstream.id.to_string());
+    async fn unblock(&self, upstream: &mut Upstream, mode: Interrupt) -> Result<BytesMut, Error> {
+        let mode: &[u8] = if mode == Interrupt::Error { b"ERROR" } else { b"TIMEOUT" };
+        let (mut control, id) = (self.shared.connect().await?, upstream.id.to_string());
         loop {
-            other.ask(&[b"CLIENT", b"UNBLOCK", id.as_bytes(), how]).await?;
-            if let Ok(reply) = timeout(UNBLOCK_AGAIN, upstream.link.frame()).await {
+            control.request(&[b"CLIENT", b"UNBLOCK", id.as_bytes(), mode]).await?;
+            if let Ok(reply) = timeout(UNBLOCK_INTERVAL, upstream.link.frame()).await {
                 return reply;
             }
         }
@@ -151,10 +157,10 @@ impl Proxy {
         };
         let (mut replies, mut size, limit) = (Vec::new(), 0_u64, self.replies_max);
         while replies.len() < pipeline.count {
-            let reply = match within(QUIET_MAX, upstream.link.frame()).await {
+            let reply = match with_timeout(IO_TIMEOUT, upstream.link.frame()).await {
                 Ok(reply) => reply,
                 Err(error) => {
-                    replies.resize(pipeline.count, unknown(&error));
+                    replies.resize(pipeline.count, outcome_unknown(&error));
                     return replies;
                 }
             };
@@ -167,20 +173,21 @@ impl Proxy {
 
     /// Sends commands. Gives the connection, to be put back when their replies are read, or else the reply to each.
     async fn send(&mut self, database: u8, pipeline: &Pipeline) -> Result<Upstream, BytesMut> {
-        let refused = |error| error_reply(&format!("TRYAGAIN {error}; the command had no effect"));
-        let mut upstream = self.prepare(database).await.map_err(refused)?;
-        upstream.link.send(pipeline).await.map_err(|error| unknown(&error))?;
+        let try_again =
+            |error| error_reply(&format!("TRYAGAIN {error}; the command had no effect"));
+        let mut upstream = self.prepare(database).await.map_err(try_again)?;
+        upstream.link.send(pipeline).await.map_err(|error| outcome_unknown(&error))?;
         Ok(upstream)
     }
 
     async fn prepare(&mut self, database: u8) -> Result<Upstream, Error> {
         // Another node may have taken over while this one stood still.
-        self.shared.check_own()?;
+        self.shared.check_ownership()?;
         let mut upstream = match self.upstream.take() {
             Some(upstream) => upstream,
             None => {
-                let mut link = self.shared.link().await?;
-                let id = link.ask(&[b"CLIENT", b"ID"]).await?;
+                let mut link = self.shared.connect().await?;
+                let id = link.request(&[b"CLIENT", b"ID"]).await?;
                 let id = if let Value::Integer(id) = id { id } else { 0 };
                 Upstream { link, id, version: Version::Resp2, database: 0 }
             }
@@ -197,12 +204,12 @@ impl Proxy {
     }
 
     /// Loads scripts into the cluster too, so that `EVALSHA` finds them after the promotion.
-    async fn keep_scripts(&self, commands: &[Verbatim]) {
+    async fn cache_scripts(&self, commands: &[RawCommand]) {
         let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
         for command in commands {
             let body = match command.words.as_slice() {
                 [name, body, ..] if is(name, "eval") || is(name, "eval_ro") => body.clone(),
-                [name, what, body] if is(name, "script") && is(what, "load") => body.clone(),
+                [name, sub, body] if is(name, "script") && is(sub, "load") => body.clone(),
                 _ => continue,
             };
             let (node, name) = (&self.shared.node, ScriptName::of(&body));
@@ -214,11 +221,11 @@ impl Proxy {
     }
 }
 
-fn push(pipeline: &mut Pipeline, command: &Verbatim) {
+fn push(pipeline: &mut Pipeline, command: &RawCommand) {
     pipeline.push(&command.words.iter().map(|word| &**word).collect::<Vec<_>>());
 }
 
-fn unknown(error: &Error) -> BytesMut {
+fn outcome_unknown(error: &Error) -> BytesMut {
     error_reply(&format!("UNKNOWN {error}; the command may have had its effect"))
 }
 

@@ -12,10 +12,10 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::error::Error;
-use super::link::{Link, Pipeline, QUIET_MAX, RETRY, silent};
+use super::link::{IO_TIMEOUT, Link, Pipeline, RETRY_DELAY, timed_out};
 use super::shared::{Activity, Shared};
-use super::snapshot::{self, Extent};
-use super::steps::{BYTES_MAX, OPERATIONS_MAX, Steps};
+use super::snapshot::{self, Framing};
+use super::steps::{BYTES_MAX, OPERATIONS_MAX, StepWriter};
 use crate::command::bridge::StreamPlace;
 use crate::command::{self, Command, Operation};
 use crate::keyspace::Keyspace;
@@ -23,86 +23,93 @@ use crate::pubsub::{Draft, Kind};
 use crate::resp::{Decoder, Limits};
 
 /// How often Redis hears how far the cluster is. After a snapshot it waits for that.
-const ACKNOWLEDGE: Duration = Duration::from_millis(100);
+const ACK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait after a snapshot that cannot be read. Each try makes Redis fork.
-const RETRY_SNAPSHOT: Duration = Duration::from_secs(60);
+const RESYNC_DELAY: Duration = Duration::from_secs(60);
 /// The largest command. Source: Redis 7.2, `client-query-buffer-limit`.
 const COMMAND_MAX: usize = 1024 * 1024 * 1024;
 
 /// Follows Redis. Ends only when the cluster takes no more steps of this node.
-pub(super) async fn follow(shared: &Shared, steps: &Mutex<Steps>) -> Error {
+pub(super) async fn follow(shared: &Shared, steps: &Mutex<StepWriter>) -> Error {
     loop {
         let Err(error) = replicate(shared, steps).await;
         let is_snapshot = matches!(error, Error::Snapshot(_) | Error::Unreadable { .. });
         if !is_snapshot && !matches!(error, Error::Link(_) | Error::Redis { .. }) {
             return error;
         }
-        shared.show(&Activity::Disconnected { why: error.to_string() });
-        sleep(if is_snapshot { RETRY_SNAPSHOT } else { RETRY }).await;
+        shared.set_activity(&Activity::Disconnected { reason: error.to_string() });
+        sleep(if is_snapshot { RESYNC_DELAY } else { RETRY_DELAY }).await;
     }
 }
 
-async fn replicate(shared: &Shared, steps: &Mutex<Steps>) -> Result<Infallible, Error> {
-    let mut link = shared.link().await?;
-    link.ask(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
+async fn replicate(shared: &Shared, steps: &Mutex<StepWriter>) -> Result<Infallible, Error> {
+    let mut link = shared.connect().await?;
+    link.request(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
     // Valkey 9 sends fields that expire only to a replica of its own version. Redis does not know the option.
     link.send(&Pipeline::of(&[b"REPLCONF", b"version", b"9.0.0"])).await?;
     link.line().await?;
-    let before = steps.lock().await.mark.place.clone();
-    let (history, next) = match &before {
-        Some(place) => (place.history.as_str(), place.offset.saturating_add(1).to_string()),
+    let saved = steps.lock().await.mark.place.clone();
+    let (history, next) = match &saved {
+        Some(position) => {
+            (position.history.as_str(), position.offset.saturating_add(1).to_string())
+        }
         None => ("?", "-1".to_owned()),
     };
     link.send(&Pipeline::of(&[b"PSYNC", history.as_bytes(), next.as_bytes()])).await?;
     let reply = link.line().await?;
-    let place = match (reply.split(' ').collect::<Vec<_>>().as_slice(), before) {
-        (["+CONTINUE"], Some(place)) => place,
-        (["+CONTINUE", history], Some(place)) => {
-            StreamPlace { history: (*history).to_owned(), ..place }
+    let position = match (reply.split(' ').collect::<Vec<_>>().as_slice(), saved) {
+        (["+CONTINUE"], Some(position)) => position,
+        (["+CONTINUE", history], Some(position)) => {
+            StreamPlace { history: (*history).to_owned(), ..position }
         }
         (["+FULLRESYNC", history, offset], _) => {
             let offset = offset.parse().map_err(|_| Error::redis(reply.as_bytes()))?;
-            shared.show(&Activity::Loading);
-            start_over(shared, &mut link, steps).await?;
+            shared.set_activity(&Activity::Loading);
+            full_resync(shared, &mut link, steps).await?;
             StreamPlace { history: (*history).to_owned(), offset, database: 0 }
         }
         _ => return Err(Error::redis(reply.as_bytes())),
     };
-    let mut stream = Stream { shared, steps, place, taken: Taken::default(), is_in_multi: false };
+    let mut stream =
+        Stream { shared, steps, position, batch: Batch::default(), is_in_multi: false };
     stream.commit().await?;
-    shared.show(&Activity::Following);
+    shared.set_activity(&Activity::Following);
     stream.run(link).await
 }
 
 /// Replaces all keys by those of the snapshot that comes. If that breaks off, the cluster still has the old ones.
-async fn start_over(shared: &Shared, link: &mut Link, steps: &Mutex<Steps>) -> Result<(), Error> {
+async fn full_resync(
+    shared: &Shared,
+    link: &mut Link,
+    steps: &Mutex<StepWriter>,
+) -> Result<(), Error> {
     let line = link.line().await?;
-    let extent = Extent::parse(&line).ok_or_else(|| Error::redis(line.as_bytes()))?;
+    let framing = Framing::parse(&line).ok_or_else(|| Error::redis(line.as_bytes()))?;
     {
         let mut steps = steps.lock().await;
-        (steps.mark.place, steps.mark.refused, steps.was_full) = (None, 0, false);
+        (steps.mark.place, steps.mark.refused, steps.hit_oom) = (None, 0, false);
         steps.commit(Vec::new()).await?;
     }
-    let had_keys = shared.keys() > 0;
+    let had_keys = shared.key_count() > 0;
     let before = shared.node.consensus().with_state(Keyspace::snapshot);
-    snapshot::load(link, extent, before, steps).await?;
+    snapshot::load(link, framing, before, steps).await?;
     let mut steps = steps.lock().await;
-    if had_keys && steps.was_full {
+    if had_keys && steps.hit_oom {
         // Redis has just shown that it has everything, and its keys may fit without the old ones.
         let flush = Command::parse(&["FLUSHALL".into()]).expect("FLUSHALL needs no argument");
         steps.commit(vec![Operation::new(0, flush)]).await?;
-        let why =
+        let reason =
             "its snapshot did not fit beside the old keys, so it is loaded again without them";
-        return Err(io::Error::other(why).into());
+        return Err(io::Error::other(reason).into());
     }
     Ok(())
 }
 
 /// What has come since the last step.
 #[derive(Default)]
-struct Taken {
+struct Batch {
     operations: Vec<Operation>,
-    /// Sharded messages. All others come by `messages.rs`.
+    /// Sharded messages. All others come by `message_relay.rs`.
     messages: Vec<Draft>,
     refusals: Vec<String>,
     bytes: usize,
@@ -111,10 +118,10 @@ struct Taken {
 /// The stream of commands.
 struct Stream<'a> {
     shared: &'a Shared,
-    steps: &'a Mutex<Steps>,
+    steps: &'a Mutex<StepWriter>,
     /// Behind what is taken.
-    place: StreamPlace,
-    taken: Taken,
+    position: StreamPlace,
+    batch: Batch,
     is_in_multi: bool,
 }
 
@@ -124,46 +131,46 @@ impl Stream<'_> {
         let mut decoder =
             Decoder::new(Limits { bulk_max, arguments_max, request_max, ..Limits::default() });
         decoder.set_authenticated(true);
-        let mut ticks = interval(ACKNOWLEDGE);
+        let mut ticks = interval(ACK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut length, mut heard) = (0_usize, Instant::now());
+        let (mut length, mut last_read) = (0_usize, Instant::now());
         loop {
             let before = link.buffer.len();
             let words = decoder.decode(&mut link.buffer).map_err(io::Error::other)?;
             length = length.saturating_add(before.saturating_sub(link.buffer.len()));
             if let Some(words) = words {
-                self.take(&words, std::mem::take(&mut length)).await?;
+                self.push(&words, std::mem::take(&mut length)).await?;
                 continue;
             }
-            if self.taken.bytes > 0 && !self.is_in_multi {
+            if self.batch.bytes > 0 && !self.is_in_multi {
                 self.commit().await?;
             }
             link.buffer.reserve(BYTES_MAX / 4);
             tokio::select! {
-                filled = link.fill() => {
-                    filled?;
-                    heard = Instant::now();
+                result = link.fill() => {
+                    result?;
+                    last_read = Instant::now();
                 }
                 _ = ticks.tick() => {
-                    if heard.elapsed() > QUIET_MAX {
-                        return Err(silent(QUIET_MAX));
+                    if last_read.elapsed() > IO_TIMEOUT {
+                        return Err(timed_out(IO_TIMEOUT));
                     }
-                    let done = self.place.offset.saturating_sub(self.taken.bytes as u64).to_string();
-                    link.send(&Pipeline::of(&[b"REPLCONF", b"ACK", done.as_bytes()])).await?;
+                    let committed = self.position.offset.saturating_sub(self.batch.bytes as u64).to_string();
+                    link.send(&Pipeline::of(&[b"REPLCONF", b"ACK", committed.as_bytes()])).await?;
                 }
             }
         }
     }
 
     /// Takes a command that has `length` bytes in the stream. A transaction is cut only if it is too large for one step.
-    async fn take(&mut self, words: &[Bytes], length: usize) -> Result<(), Error> {
+    async fn push(&mut self, words: &[Bytes], length: usize) -> Result<(), Error> {
         let is_full =
-            self.taken.operations.len() >= OPERATIONS_MAX || self.taken.bytes > BYTES_MAX / 4;
-        if (is_full && !self.is_in_multi) || self.taken.bytes.saturating_add(length) > BYTES_MAX {
+            self.batch.operations.len() >= OPERATIONS_MAX || self.batch.bytes > BYTES_MAX / 4;
+        if (is_full && !self.is_in_multi) || self.batch.bytes.saturating_add(length) > BYTES_MAX {
             self.commit().await?;
         }
-        self.taken.bytes = self.taken.bytes.saturating_add(length);
-        self.place.offset = self.place.offset.saturating_add(length as u64);
+        self.batch.bytes = self.batch.bytes.saturating_add(length);
+        self.position.offset = self.position.offset.saturating_add(length as u64);
         let Some((name, arguments)) = words.split_first() else { return Ok(()) };
         match (name.to_ascii_lowercase().as_slice(), arguments) {
             (b"ping" | b"replconf" | b"publish" | b"script", _) => {}
@@ -173,33 +180,33 @@ impl Stream<'_> {
             (b"exec", _) => self.is_in_multi = false,
             (b"select", [number]) => {
                 // The cluster refuses each command in a database that it lacks.
-                self.place.database = String::from_utf8_lossy(number).parse().unwrap_or(u8::MAX);
+                self.position.database = String::from_utf8_lossy(number).parse().unwrap_or(u8::MAX);
             }
             (b"spublish", [channel, payload]) => {
                 let (channel, payload) = (channel.clone(), payload.clone());
-                self.taken.messages.push(Draft { kind: Kind::Sharded, channel, payload });
+                self.batch.messages.push(Draft { kind: Kind::Sharded, channel, payload });
             }
             (b"eval" | b"evalsha", _) => {
-                self.taken.refusals.push("a whole script; set lua-replicate-commands".to_owned());
+                self.batch.refusals.push("a whole script; set lua-replicate-commands".to_owned());
             }
             _ => match parse(words) {
                 Ok(command) => {
                     // Libraries belong to no database, and the cluster may lack the selected one.
                     let is_library = matches!(command, Command::Script(_));
-                    let database = if is_library { 0 } else { self.place.database };
-                    self.taken.operations.push(Operation::new(database, command));
+                    let database = if is_library { 0 } else { self.position.database };
+                    self.batch.operations.push(Operation::new(database, command));
                 }
-                Err(error) => self.taken.refusals.push(format!("{}: {error}", name.escape_ascii())),
+                Err(error) => self.batch.refusals.push(format!("{}: {error}", name.escape_ascii())),
             },
         }
         Ok(())
     }
 
     async fn commit(&mut self) -> Result<(), Error> {
-        let Taken { operations, messages, refusals, .. } = std::mem::take(&mut self.taken);
+        let Batch { operations, messages, refusals, .. } = std::mem::take(&mut self.batch);
         let mut steps = self.steps.lock().await;
-        refusals.iter().for_each(|why| steps.refuse(why));
-        steps.mark.place = Some(self.place.clone());
+        refusals.iter().for_each(|reason| steps.record_refusal(reason));
+        steps.mark.place = Some(self.position.clone());
         steps.commit(operations).await?;
         let published = self.shared.node.pubsub().publish_all(&messages, false);
         for error in published.into_iter().filter_map(Result::err) {
@@ -248,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_comparison_that_has_held_in_redis_is_not_made_again() {
+    fn replicated_set_drops_its_comparison() {
         let words = |text: &'static str| text.split(' ').map(Bytes::from).collect::<Vec<_>>();
         for (sent, applied) in [
             ("SET k v IFEQ old", "SET k v"),

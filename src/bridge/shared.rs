@@ -21,7 +21,7 @@ pub(super) enum Activity {
     Following,
     Copying,
     WritingBack,
-    Disconnected { why: String },
+    Disconnected { reason: String },
     Promoted,
 }
 
@@ -32,11 +32,11 @@ pub(super) struct Shared {
     pub(super) switch: Switch,
     pub(super) activity: Mutex<Activity>,
     /// What Redis lacked after the last round of writing back.
-    pub(super) lacking: Mutex<Option<String>>,
+    pub(super) divergence: Mutex<Option<String>>,
 }
 
 impl Shared {
-    pub(super) async fn link(&self) -> Result<Link, Error> {
+    pub(super) async fn connect(&self) -> Result<Link, Error> {
         Link::open(&self.address).await
     }
 
@@ -46,18 +46,18 @@ impl Shared {
     }
 
     /// Fails if another node has become the bridge.
-    pub(super) fn check_own(&self) -> Result<(), Error> {
+    pub(super) fn check_ownership(&self) -> Result<(), Error> {
         let other = self.mark().map(|mark| mark.node).filter(|node| *node != self.node.id());
         other.map_or(Ok(()), |node| Err(Error::OtherBridge { node }))
     }
 
     /// How many keys the cluster has.
-    pub(super) fn keys(&self) -> usize {
+    pub(super) fn key_count(&self) -> usize {
         self.node.sizes().iter().map(|size| size.keys).sum()
     }
 
     /// Notes what the bridge is doing, and logs a change.
-    pub(super) fn show(&self, activity: &Activity) {
+    pub(super) fn set_activity(&self, activity: &Activity) {
         let before = std::mem::replace(&mut *self.activity.lock(), activity.clone());
         if before == *activity {
             return;
@@ -72,7 +72,8 @@ impl Shared {
 
 impl fmt::Display for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (redis, keys, activity) = (&self.address, self.keys(), self.activity.lock().clone());
+        let (redis, keys, activity) =
+            (&self.address, self.key_count(), self.activity.lock().clone());
         let mark = self.mark();
         let offset = mark.as_ref().and_then(|mark| mark.place.as_ref()).map_or(0, |it| it.offset);
         match activity {
@@ -82,9 +83,9 @@ impl fmt::Display for Shared {
             Activity::Copying => write!(f, "copying {keys} keys to {redis}"),
             Activity::WritingBack => {
                 write!(f, "writing back to {redis}: {keys} keys")?;
-                self.lacking.lock().as_ref().map_or(Ok(()), |report| write!(f, "; {report}"))
+                self.divergence.lock().as_ref().map_or(Ok(()), |report| write!(f, "; {report}"))
             }
-            Activity::Disconnected { why } => write!(f, "disconnected from {redis}: {why}"),
+            Activity::Disconnected { reason } => write!(f, "disconnected from {redis}: {reason}"),
             Activity::Promoted => write!(f, "promoted: {keys} keys; {redis} is not used"),
         }?;
         match mark.map_or(0, |mark| mark.refused) {

@@ -10,27 +10,27 @@ use bytes::{Buf, Bytes};
 use tokio::sync::{Mutex, mpsc};
 
 use super::error::Error;
-use super::link::{Link, QUIET_MAX, within};
-use super::steps::{BYTES_MAX, OPERATIONS_MAX, Steps};
-use super::{libraries, parts};
+use super::link::{IO_TIMEOUT, Link, with_timeout};
+use super::steps::{BYTES_MAX, OPERATIONS_MAX, StepWriter};
+use super::{key_import, libraries};
 use crate::codec;
 use crate::command::{KeyCommand, Operation};
 use crate::keyspace::Snapshot;
 use crate::rdb::{FileReader, LeftOut};
 
 /// The operations of one step, or the reason why something is left out.
-type Portion = Result<Vec<Operation>, String>;
+type Batch = Result<Vec<Operation>, String>;
 
 /// How a snapshot ends.
 #[derive(Debug)]
-pub(super) enum Extent {
+pub(super) enum Framing {
     /// After so many bytes.
     Length(usize),
     /// Before these bytes. Nothing follows them until the replica has answered.
     Delimiter(String),
 }
 
-impl Extent {
+impl Framing {
     /// Reads the line before the snapshot.
     pub(super) fn parse(line: &str) -> Option<Self> {
         match line.strip_prefix("$EOF:") {
@@ -43,44 +43,44 @@ impl Extent {
 /// Writes the keys of the snapshot over those that the cluster had `before`, and then removes the others.
 pub(super) async fn load(
     link: &mut Link,
-    extent: Extent,
+    framing: Framing,
     before: Snapshot,
-    steps: &Mutex<Steps>,
+    steps: &Mutex<StepWriter>,
 ) -> Result<(), Error> {
     let (pieces, incoming) = mpsc::channel(4);
-    let (outbox, mut portions) = mpsc::channel(2);
-    let incoming = Incoming { pieces: incoming, piece: Bytes::new() };
-    let decoded = tokio::task::spawn_blocking(move || decode(incoming, before, &outbox));
+    let (outbox, mut batches) = mpsc::channel(2);
+    let incoming = ChannelReader { pieces: incoming, piece: Bytes::new() };
+    let decoder = tokio::task::spawn_blocking(move || decode(incoming, before, &outbox));
     let write = async move {
-        while let Some(portion) = portions.recv().await {
-            match portion {
+        while let Some(batch) = batches.recv().await {
+            match batch {
                 Ok(operations) => steps.lock().await.commit(operations).await?,
-                Err(why) => steps.lock().await.refuse(&why),
+                Err(reason) => steps.lock().await.record_refusal(&reason),
             }
         }
         Ok(())
     };
     // Neither is cancelled: each ends soon after the other has failed.
     let (written, received): (Result<(), Error>, _) =
-        tokio::join!(write, receive(link, extent, pieces));
+        tokio::join!(write, receive(link, framing, pieces));
     written.and(received)?;
-    decoded.await.map_err(io::Error::from)?
+    decoder.await.map_err(io::Error::from)?
 }
 
 async fn receive(
     link: &mut Link,
-    mut extent: Extent,
+    mut framing: Framing,
     to: mpsc::Sender<Bytes>,
 ) -> Result<(), Error> {
     loop {
         let buffer = &mut link.buffer;
-        let (count, is_last) = match &mut extent {
-            Extent::Length(left) => {
-                let count = buffer.len().min(*left);
-                *left = left.saturating_sub(count);
-                (count, *left == 0)
+        let (count, is_last) = match &mut framing {
+            Framing::Length(remaining) => {
+                let count = buffer.len().min(*remaining);
+                *remaining = remaining.saturating_sub(count);
+                (count, *remaining == 0)
             }
-            Extent::Delimiter(end) => {
+            Framing::Delimiter(end) => {
                 let count = buffer.len().saturating_sub(end.len());
                 let is_last = buffer.ends_with(end.as_bytes());
                 if is_last {
@@ -93,31 +93,31 @@ async fn receive(
             return Ok(());
         }
         buffer.reserve(256 * 1024);
-        within(QUIET_MAX, link.fill()).await?;
+        with_timeout(IO_TIMEOUT, link.fill()).await?;
     }
 }
 
 /// Ends early when the receiver of the portions is gone. Blocks.
 fn decode(
-    mut incoming: Incoming,
+    mut incoming: ChannelReader,
     before: Snapshot,
-    to: &mpsc::Sender<Portion>,
+    to: &mpsc::Sender<Batch>,
 ) -> Result<(), Error> {
     let copy = |(database, key)| (database, Bytes::copy_from_slice(key));
-    let mut others: BTreeSet<(u8, Bytes)> = before.stored_keys().map(copy).collect();
+    let mut stale: BTreeSet<(u8, Bytes)> = before.stored_keys().map(copy).collect();
     let had_libraries = before.libraries.iter().next().is_some();
     // It would keep each value that is overwritten.
     drop(before);
-    let send = |portion| to.blocking_send(portion).map_err(|_| io::Error::other("given up"));
-    let (mut held, mut bytes) = (Vec::new(), 0_usize);
-    let mut hold = |operation: Operation| {
+    let send = |batch| to.blocking_send(batch).map_err(|_| io::Error::other("given up"));
+    let (mut pending, mut bytes) = (Vec::new(), 0_usize);
+    let mut push = |operation: Operation| {
         let size = codec::size_of(&operation);
         bytes = bytes.saturating_add(size);
-        if held.len() >= OPERATIONS_MAX || bytes > BYTES_MAX {
-            send(Ok(std::mem::take(&mut held)))?;
+        if pending.len() >= OPERATIONS_MAX || bytes > BYTES_MAX {
+            send(Ok(std::mem::take(&mut pending)))?;
             bytes = size;
         }
-        held.push(operation);
+        pending.push(operation);
         io::Result::Ok(())
     };
     let mut reader = FileReader::open(&mut incoming)?;
@@ -125,43 +125,43 @@ fn decode(
         reader.next_key().map_err(|source| Error::Unreadable { origin: reader.origin(), source })?
     {
         if let Ok(database) = u8::try_from(entry.database) {
-            others.remove(&(database, entry.key.clone()));
+            stale.remove(&(database, entry.key.clone()));
         }
-        for operation in parts::operations(entry) {
+        for operation in key_import::operations(entry) {
             match operation {
-                Ok(operation) => hold(operation)?,
+                Ok(operation) => push(operation)?,
                 Err(error) => send(Err(error.to_string()))?,
             }
         }
     }
-    libraries::operations(had_libraries, reader.take_libraries()).try_for_each(&mut hold)?;
+    libraries::operations(had_libraries, reader.take_libraries()).try_for_each(&mut push)?;
     for left_out in reader.left_out().iter().filter(|it| **it != LeftOut::Functions) {
         send(Err(format!("not supported: {left_out:?}")))?;
     }
-    for (database, key) in others {
-        hold(Operation::new(database, KeyCommand::Delete { keys: vec![key] }.into()))?;
+    for (database, key) in stale {
+        push(Operation::new(database, KeyCommand::Delete { keys: vec![key] }.into()))?;
     }
-    send(Ok(held))?;
+    send(Ok(pending))?;
     // Up to the end of the delimiter.
     io::copy(&mut incoming, &mut io::sink())?;
     Ok(())
 }
 
 /// Bytes that a task sends.
-struct Incoming {
+struct ChannelReader {
     pieces: mpsc::Receiver<Bytes>,
     piece: Bytes,
 }
 
-impl Read for Incoming {
+impl Read for ChannelReader {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
             let Some(piece) = self.pieces.blocking_recv() else { return Ok(0) };
             self.piece = piece;
         }
         let count = to.len().min(self.piece.len());
-        let (taken, _) = to.split_at_mut(count);
-        self.piece.copy_to_slice(taken);
+        let (head, _) = to.split_at_mut(count);
+        self.piece.copy_to_slice(head);
         Ok(count)
     }
 }

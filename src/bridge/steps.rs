@@ -8,7 +8,7 @@ use std::fmt;
 use tokio::time::sleep;
 
 use super::error::Error;
-use super::link::RETRY;
+use super::link::RETRY_DELAY;
 use crate::command::bridge::{BridgeMark, Primary};
 use crate::command::{Command, Operation, Reply, Request};
 use crate::node::{self, Node};
@@ -21,15 +21,15 @@ const LOGGED_MAX: u64 = 100;
 
 /// Writes the steps of this node.
 #[derive(Debug)]
-pub(super) struct Steps {
+pub(super) struct StepWriter {
     node: Node,
     /// What the next step writes.
     pub(super) mark: BridgeMark,
     /// Whether an operation was refused at the limit on the state.
-    pub(super) was_full: bool,
+    pub(super) hit_oom: bool,
 }
 
-impl Steps {
+impl StepWriter {
     /// Continues behind the `last` step of any node.
     pub(super) fn new(node: Node, last: Option<BridgeMark>) -> Self {
         let id = node.id();
@@ -37,11 +37,11 @@ impl Steps {
             BridgeMark { node: id, step: 0, primary: Primary::Cluster, place: None, refused: 0 };
         let next =
             |last: BridgeMark| BridgeMark { node: id, step: last.step.saturating_add(1), ..last };
-        Self { node, mark: last.map_or(first, next), was_full: false }
+        Self { node, mark: last.map_or(first, next), hit_oom: false }
     }
 
     /// Makes `primary` the side that takes writes.
-    pub(super) async fn appoint(&mut self, primary: Primary) -> Result<(), Error> {
+    pub(super) async fn set_primary(&mut self, primary: Primary) -> Result<(), Error> {
         if self.mark.primary != primary {
             (self.mark.primary, self.mark.place, self.mark.refused) = (primary, None, 0);
         }
@@ -49,7 +49,7 @@ impl Steps {
     }
 
     /// Counts something of Redis that the cluster lacks.
-    pub(super) fn refuse(&mut self, why: &dyn fmt::Display) {
+    pub(super) fn record_refusal(&mut self, why: &dyn fmt::Display) {
         self.mark.refused = self.mark.refused.saturating_add(1);
         if self.mark.refused <= LOGGED_MAX {
             tracing::warn!(%why, "bridge: the cluster has refused a key or a command of Redis");
@@ -67,25 +67,28 @@ impl Steps {
                 Ok(Reply::Array(replies)) => {
                     for reply in replies {
                         if let Reply::Error(error) = reply {
-                            self.was_full |= error.to_string().starts_with("OOM ");
-                            self.refuse(&error);
+                            self.hit_oom |= error.to_string().starts_with("OOM ");
+                            self.record_refusal(&error);
                         }
                     }
                     return self.advance();
                 }
                 // The feature level cannot rise. The step goes on without the commands that need it.
                 Ok(Reply::Error(error)) if !operations.iter().all(fits) => {
-                    operations.iter().filter(|it| !fits(it)).for_each(|_| self.refuse(&error));
+                    operations
+                        .iter()
+                        .filter(|it| !fits(it))
+                        .for_each(|_| self.record_refusal(&error));
                     operations.retain(fits);
                 }
                 // An earlier try was applied, or another node has taken over.
                 Ok(_) => return self.advance(),
                 Err(error @ node::Error::TooLarge { .. }) => {
-                    self.refuse(&error);
+                    self.record_refusal(&error);
                     operations.clear();
                 }
                 Err(error @ node::Error::Stopped) => return Err(error.into()),
-                Err(_) => sleep(RETRY).await,
+                Err(_) => sleep(RETRY_DELAY).await,
             }
         }
     }

@@ -14,47 +14,49 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::error::Error;
-use super::link::{Link, Pipeline, RETRY};
+use super::link::{Link, Pipeline, RETRY_DELAY};
 use super::shared::Shared;
 use crate::pubsub::Kind;
 
 /// How often the subscribers are counted, unless that takes more than a tenth of the time.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The most subscribers of one channel that Redis sees.
 const LINKS_MAX: u64 = 256;
 
 /// Keeps the counts in step.
-pub(super) async fn show(shared: Arc<Shared>) -> Infallible {
+pub(super) async fn mirror(shared: Arc<Shared>) -> Infallible {
     let mut links = Vec::new();
     loop {
-        let began = Instant::now();
+        let start = Instant::now();
         if let Err(error) = update(&shared, &mut links).await {
             tracing::debug!(%error, "bridge: Redis does not count the cluster's subscribers");
             links.clear();
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
         }
-        sleep(began.elapsed().saturating_mul(10).clamp(LOOK, LOOK * 10)).await;
+        sleep(start.elapsed().saturating_mul(10).clamp(POLL_INTERVAL, POLL_INTERVAL * 10)).await;
     }
 }
 
 async fn update(shared: &Shared, links: &mut Vec<(Link, BTreeSet<Bytes>)>) -> Result<(), Error> {
     let channels = shared.node.channels(Kind::Channel, None).await;
     let counts = shared.node.subscriber_counts(Kind::Channel, channels.clone()).await;
-    let most = counts.iter().copied().max().unwrap_or(0).min(LINKS_MAX);
-    let most = usize::try_from(most).unwrap_or(0);
-    links.truncate(most);
-    while links.len() < most {
-        links.push((shared.link().await?, BTreeSet::new()));
+    let needed = counts.iter().copied().max().unwrap_or(0).min(LINKS_MAX);
+    let needed = usize::try_from(needed).unwrap_or(0);
+    links.truncate(needed);
+    while links.len() < needed {
+        links.push((shared.connect().await?, BTreeSet::new()));
     }
-    for (number, (link, before)) in (1..).zip(links) {
+    for (number, (link, subscribed)) in (1..).zip(links) {
         let wanted = channels.iter().zip(&counts).filter(|(_, count)| **count >= number);
         let wanted: BTreeSet<_> = wanted.map(|(channel, _)| channel.clone()).collect();
         let mut pipeline = Pipeline::default();
-        wanted.difference(before).for_each(|channel| pipeline.push(&[b"SUBSCRIBE", channel]));
-        before.difference(&wanted).for_each(|channel| pipeline.push(&[b"UNSUBSCRIBE", channel]));
+        wanted.difference(subscribed).for_each(|channel| pipeline.push(&[b"SUBSCRIBE", channel]));
+        subscribed
+            .difference(&wanted)
+            .for_each(|channel| pipeline.push(&[b"UNSUBSCRIBE", channel]));
         link.send(&pipeline).await?;
         link.discard()?;
-        *before = wanted;
+        *subscribed = wanted;
         tokio::task::yield_now().await;
     }
     Ok(())

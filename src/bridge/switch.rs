@@ -10,21 +10,21 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, watch};
 struct Side {
     is_redis: bool,
     /// How often it was turned.
-    turns: u64,
+    generation: u64,
 }
 
 /// The switch between Redis and the cluster.
 #[derive(Debug)]
 pub(super) struct Switch {
     side: Arc<RwLock<Side>>,
-    is_wanted: watch::Sender<bool>,
+    pause_requested: watch::Sender<bool>,
 }
 
 /// Lets commands run on one side. The side stays while this lives.
 #[derive(Debug)]
-pub(crate) struct Pass {
+pub(crate) struct RoutePermit {
     side: OwnedRwLockReadGuard<Side>,
-    is_wanted: watch::Receiver<bool>,
+    pause_requested: watch::Receiver<bool>,
 }
 
 /// Keeps all commands waiting while it lives.
@@ -35,51 +35,51 @@ impl Switch {
     /// Makes a switch that is held.
     pub(super) fn new() -> (Self, PauseGuard) {
         let side = Arc::<RwLock<Side>>::default();
-        let held = Arc::clone(&side).try_write_owned().expect("the lock is new");
-        (Self { side, is_wanted: watch::Sender::new(false) }, PauseGuard(held))
+        let guard = Arc::clone(&side).try_write_owned().expect("the lock is new");
+        (Self { side, pause_requested: watch::Sender::new(false) }, PauseGuard(guard))
     }
 
-    pub(super) async fn pass(&self) -> Pass {
+    pub(super) async fn permit(&self) -> RoutePermit {
         let side = Arc::clone(&self.side).read_owned().await;
-        Pass { side, is_wanted: self.is_wanted.subscribe() }
+        RoutePermit { side, pause_requested: self.pause_requested.subscribe() }
     }
 
     /// Waits until all passes are back. Cancel safety: safe.
-    pub(super) async fn hold(&self) -> PauseGuard {
-        struct Wanted<'a>(&'a watch::Sender<bool>);
-        impl Drop for Wanted<'_> {
+    pub(super) async fn pause(&self) -> PauseGuard {
+        struct ResetOnDrop<'a>(&'a watch::Sender<bool>);
+        impl Drop for ResetOnDrop<'_> {
             fn drop(&mut self) {
                 self.0.send_replace(false);
             }
         }
-        self.is_wanted.send_replace(true);
-        let _wanted = Wanted(&self.is_wanted);
+        self.pause_requested.send_replace(true);
+        let _reset = ResetOnDrop(&self.pause_requested);
         PauseGuard(Arc::clone(&self.side).write_owned().await)
     }
 }
 
 impl PauseGuard {
     pub(super) fn open_to_redis(mut self) {
-        *self.0 = Side { is_redis: true, turns: self.0.turns.saturating_add(1) };
+        *self.0 = Side { is_redis: true, generation: self.0.generation.saturating_add(1) };
     }
 
     pub(super) fn open_to_cluster(mut self) {
-        *self.0 = Side { is_redis: false, turns: self.0.turns.saturating_add(1) };
+        *self.0 = Side { is_redis: false, generation: self.0.generation.saturating_add(1) };
     }
 }
 
-impl Pass {
+impl RoutePermit {
     pub(crate) fn is_redis(&self) -> bool {
         self.side.is_redis
     }
 
-    pub(super) fn turns(&self) -> u64 {
-        self.side.turns
+    pub(super) fn generation(&self) -> u64 {
+        self.side.generation
     }
 
     /// Waits until the pass is wanted back. A blocked client then ends its wait, and begins it again with the next pass.
     pub(crate) fn recalled(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut is_wanted = self.is_wanted.clone();
-        async move { drop(is_wanted.wait_for(|is_wanted| *is_wanted).await) }
+        let mut requested = self.pause_requested.clone();
+        async move { drop(requested.wait_for(|requested| *requested).await) }
     }
 }

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::error::Error;
-use super::libraries::Sent;
-use super::link::{Link, Pipeline, QUIET_MAX, field, within};
+use super::libraries::SentLibraries;
+use super::link::{IO_TIMEOUT, Link, Pipeline, field, with_timeout};
 use super::refusals::{DatabaseKey, KEYS_MAX, Refusals};
 use super::shared::{Activity, Shared};
 use crate::command::entry::DATABASES;
@@ -23,26 +23,26 @@ use crate::resp::Value;
 use crate::{node, rdb};
 
 /// How many bytes are sent before the replies are read. A key with more is sent alone.
-const TOGETHER_MAX: usize = 256 * 1024;
+const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 /// How the errors begin with which Redis refuses every write, whatever its key.
-const UNAVAILABLE: [&str; 7] =
+const UNAVAILABLE_PREFIXES: [&str; 7] =
     ["BUSY ", "LOADING ", "MASTERDOWN ", "MISCONF ", "NOAUTH ", "NOREPLICAS ", "READONLY "];
 
 /// A Redis that is kept equal to the cluster.
 #[derive(Default)]
 pub(super) struct WriteBack {
     /// What it was sent, and the connection that proves that it has not restarted since.
-    known: Option<(Link, Arc<Snapshot>)>,
+    synced: Option<(Link, Arc<Snapshot>)>,
     /// What it is; asked once for each connection.
-    server: Option<Server>,
+    server: Option<ServerInfo>,
     refusals: Refusals,
-    spared: Spared,
-    libraries: Sent,
+    protected: ProtectedKeys,
+    libraries: SentLibraries,
 }
 
 #[derive(Clone, Copy)]
-struct Server {
+struct ServerInfo {
     is_valkey: bool,
     /// How many keys it had evicted when the copy began.
     evicted: Option<u64>,
@@ -50,11 +50,11 @@ struct Server {
 
 /// The keys that the cluster had refused before a forced promotion. Redis has their only copy, so they are never removed.
 #[derive(Default)]
-enum Spared {
+enum ProtectedKeys {
     #[default]
     None,
     /// Those that Redis has and this state lacks. They are not listed yet.
-    Beside(Arc<Snapshot>),
+    NotIn(Arc<Snapshot>),
     Keys(BTreeSet<DatabaseKey>),
     /// Too many to list.
     All,
@@ -62,16 +62,20 @@ enum Spared {
 
 impl WriteBack {
     /// For a Redis that has what the cluster has now.
-    pub(super) fn in_step(shared: &Shared, link: Link, has_more: bool) -> Self {
-        let now = snapshot(shared);
-        let spared = if has_more { Spared::Beside(Arc::clone(&now)) } else { Spared::None };
-        let libraries = Sent::of(&now.libraries);
-        Self { known: Some((link, now)), spared, libraries, ..Self::default() }
+    pub(super) fn in_sync(shared: &Shared, link: Link, has_extra_keys: bool) -> Self {
+        let current = snapshot(shared);
+        let protected = if has_extra_keys {
+            ProtectedKeys::NotIn(Arc::clone(&current))
+        } else {
+            ProtectedKeys::None
+        };
+        let libraries = SentLibraries::of(&current.libraries);
+        Self { synced: Some((link, current)), protected, libraries, ..Self::default() }
     }
 
     /// For a Redis without keys. Fails if it has some.
     pub(super) async fn to_empty(shared: &Shared) -> Result<Self, Error> {
-        let info = shared.link().await?.text(&[b"INFO", b"keyspace"]).await?;
+        let info = shared.connect().await?.text(&[b"INFO", b"keyspace"]).await?;
         if info.contains("keys=") { Err(Error::RedisNotEmpty) } else { Ok(Self::default()) }
     }
 
@@ -87,65 +91,66 @@ impl WriteBack {
     ///
     /// Cancel safety: safe.
     pub(super) async fn round(&mut self, shared: &Shared, is_urgent: bool) -> Result<(), Error> {
-        let known = self.known.take().filter(|_| !self.refusals.wants_copy(is_urgent));
-        let (mut link, before) = match known {
+        let synced = self.synced.take().filter(|_| !self.refusals.wants_copy(is_urgent));
+        let (mut link, before) = match synced {
             Some((link, before)) => (link, Some(before)),
             None => {
-                let link = shared.link().await?;
+                let link = shared.connect().await?;
                 // This node may have stood still while another one handed the writes to Redis.
                 shared.node.consensus().confirm_read().await.map_err(|_| node::Error::TryAgain)?;
-                shared.check_own()?;
-                shared.show(&Activity::Copying);
+                shared.check_ownership()?;
+                shared.set_activity(&Activity::Copying);
                 (self.server, self.refusals) = (None, Refusals::default());
                 (link, None)
             }
         };
-        let now = snapshot(shared);
-        shared.check_own()?;
+        let current = snapshot(shared);
+        shared.check_ownership()?;
         let server = match self.server {
             Some(server) => server,
-            None => *self.server.insert(Server::ask(&mut link).await?),
+            None => *self.server.insert(ServerInfo::query(&mut link).await?),
         };
-        self.list_spared(&mut link).await?;
-        let filled = if before.is_none() { filled(&mut link).await? } else { Vec::new() };
+        self.list_protected(&mut link).await?;
+        let databases =
+            if before.is_none() { nonempty_databases(&mut link).await? } else { Vec::new() };
         let earlier = before.as_ref().map(|before| &before.libraries);
-        if let Some(why) = self.libraries.update(&mut link, earlier, &now.libraries).await? {
-            self.refusals.note_gap(why);
+        if let Some(reason) = self.libraries.update(&mut link, earlier, &current.libraries).await? {
+            self.refusals.record_gap(reason);
         }
         let (outbox, mut batches) = mpsc::channel(2);
-        let (state, again) = (Arc::clone(&now), self.refusals.due(is_urgent));
-        let encoded = tokio::task::spawn_blocking(move || {
-            let again = again.into_iter().map(|(database, key)| state.change_of(database, key));
-            encode(state.changes(before.as_deref()).chain(again), server, &outbox);
+        let (state, retries) = (Arc::clone(&current), self.refusals.due(is_urgent));
+        let encoder = tokio::task::spawn_blocking(move || {
+            let retries = retries.into_iter().map(|(database, key)| state.change_of(database, key));
+            encode(state.changes(before.as_deref()).chain(retries), server, &outbox);
         });
-        let mut sender = Sender { shared, link: &mut link, selected: None, apart: None };
+        let mut sender = Sender { shared, link: &mut link, selected: None, large_key_link: None };
         while let Some(batch) = batches.recv().await {
             sender.send(batch, &mut self.refusals).await?;
         }
-        encoded.await.map_err(io::Error::from)?;
-        for database in filled {
-            match self.remove_others(&mut sender, database, &now).await {
-                Err(Error::Redis { reply }) => self.refusals.note_gap(format!(
+        encoder.await.map_err(io::Error::from)?;
+        for database in databases {
+            match self.remove_stale_keys(&mut sender, database, &current).await {
+                Err(Error::Redis { reply }) => self.refusals.record_gap(format!(
                     "Redis may still have deleted keys in database {database}: {reply}"
                 )),
                 removed => removed?,
             }
         }
-        if evicted(&mut link).await? > server.evicted {
-            self.refusals.note_gap("Redis evicts keys; raise its maxmemory".to_owned());
+        if evicted_keys(&mut link).await? > server.evicted {
+            self.refusals.record_gap("Redis evicts keys; raise its maxmemory".to_owned());
         }
-        self.known = Some((link, now));
-        *shared.lacking.lock() = self.refusals.report();
-        shared.show(&Activity::WritingBack);
+        self.synced = Some((link, current));
+        *shared.divergence.lock() = self.refusals.report();
+        shared.set_activity(&Activity::WritingBack);
         Ok(())
     }
 
     /// Finds the keys that only Redis has, if that is still to be done.
-    async fn list_spared(&mut self, link: &mut Link) -> Result<(), Error> {
-        let Spared::Beside(state) = &self.spared else { return Ok(()) };
+    async fn list_protected(&mut self, link: &mut Link) -> Result<(), Error> {
+        let ProtectedKeys::NotIn(state) = &self.protected else { return Ok(()) };
         let list = async {
             let mut keys = BTreeSet::new();
-            for database in filled(link).await? {
+            for database in nonempty_databases(link).await? {
                 select(link, database).await?;
                 let mut cursor = Some(Bytes::from_static(b"0"));
                 while let Some(from) = cursor {
@@ -154,33 +159,33 @@ impl WriteBack {
                     let others = page.into_iter().filter(|key| !state.has(database, key));
                     keys.extend(others.map(|key| (database, Bytes::copy_from_slice(&key))));
                     if keys.len() > KEYS_MAX {
-                        return Ok(Spared::All);
+                        return Ok(ProtectedKeys::All);
                     }
                 }
             }
-            Ok(Spared::Keys(keys))
+            Ok(ProtectedKeys::Keys(keys))
         };
-        self.spared = match list.await {
-            Err(Error::Redis { reply }) if !is_unavailable(&reply) => Spared::All,
+        self.protected = match list.await {
+            Err(Error::Redis { reply }) if !is_unavailable(&reply) => ProtectedKeys::All,
             listed => listed?,
         };
         Ok(())
     }
 
     /// Removes the keys of a database that the cluster does not have.
-    async fn remove_others(
+    async fn remove_stale_keys(
         &mut self,
         sender: &mut Sender<'_>,
         database: u8,
-        now: &Snapshot,
+        current: &Snapshot,
     ) -> Result<(), Error> {
-        let spared = match &self.spared {
-            Spared::None => None,
-            Spared::Keys(keys) => Some(keys),
-            Spared::Beside(_) | Spared::All => {
-                let why =
+        let protected = match &self.protected {
+            ProtectedKeys::None => None,
+            ProtectedKeys::Keys(keys) => Some(keys),
+            ProtectedKeys::NotIn(_) | ProtectedKeys::All => {
+                let reason =
                     "Redis has keys that the cluster has refused, and may still have deleted ones";
-                self.refusals.note_gap(why.to_owned());
+                self.refusals.record_gap(reason.to_owned());
                 return Ok(());
             }
         };
@@ -190,8 +195,8 @@ impl WriteBack {
             let page;
             (cursor, page) = scan(sender.link, &from).await?;
             let mut batch = Batch { database, ..Batch::default() };
-            for key in page.into_iter().filter(|key| !now.has(database, key)) {
-                if spared.is_none_or(|spared| !spared.contains(&(database, key.clone()))) {
+            for key in page.into_iter().filter(|key| !current.has(database, key)) {
+                if protected.is_none_or(|protected| !protected.contains(&(database, key.clone()))) {
                     batch.push(Bytes::copy_from_slice(&key), None, None);
                 }
             }
@@ -203,28 +208,28 @@ impl WriteBack {
     /// Gives Redis the scripts of the last round, so that `EVALSHA` finds them there.
     pub(super) async fn load_scripts(&self, shared: &Shared) -> Result<(), Error> {
         let mut pipeline = Pipeline::default();
-        for body in self.known.iter().flat_map(|(_, state)| state.script_bodies()) {
+        for body in self.synced.iter().flat_map(|(_, state)| state.script_bodies()) {
             pipeline.push(&[b"SCRIPT", b"LOAD", body]);
         }
-        shared.link().await?.run(&pipeline).await.map(drop)
+        shared.connect().await?.run(&pipeline).await.map(drop)
     }
 }
 
-impl Server {
-    async fn ask(link: &mut Link) -> Result<Self, Error> {
+impl ServerInfo {
+    async fn query(link: &mut Link) -> Result<Self, Error> {
         let info = link.text(&[b"INFO", b"server"]).await?;
         let is_valkey = field(&info, "valkey_version").is_some();
-        Ok(Self { is_valkey, evicted: evicted(link).await? })
+        Ok(Self { is_valkey, evicted: evicted_keys(link).await? })
     }
 }
 
-async fn evicted(link: &mut Link) -> Result<Option<u64>, Error> {
+async fn evicted_keys(link: &mut Link) -> Result<Option<u64>, Error> {
     let info = link.text(&[b"INFO", b"stats"]).await?;
     Ok(field(&info, "evicted_keys").and_then(|count| count.parse().ok()))
 }
 
 /// The databases in which Redis has keys, of those that the cluster has.
-async fn filled(link: &mut Link) -> Result<Vec<u8>, Error> {
+async fn nonempty_databases(link: &mut Link) -> Result<Vec<u8>, Error> {
     let info = link.text(&[b"INFO", b"keyspace"]).await?;
     Ok((0..DATABASES).filter(|number| field(&info, &format!("db{number}")).is_some()).collect())
 }
@@ -237,7 +242,7 @@ async fn select(link: &mut Link, database: u8) -> Result<(), Error> {
 
 /// Gives the cursor of the next page, if there is one, and the keys of this page.
 async fn scan(link: &mut Link, cursor: &[u8]) -> Result<(Option<Bytes>, Vec<Bytes>), Error> {
-    let reply = link.ask(&[b"SCAN", cursor, b"COUNT", b"1000"]).await?;
+    let reply = link.request(&[b"SCAN", cursor, b"COUNT", b"1000"]).await?;
     let parts = if let Value::Array(parts) = &reply { &parts[..] } else { &[] };
     let [Value::Bulk(next), Value::Array(keys)] = parts else {
         return Err(Error::redis(format!("{reply:?}").as_bytes()));
@@ -251,7 +256,7 @@ fn snapshot(shared: &Shared) -> Arc<Snapshot> {
 }
 
 fn is_unavailable(reply: &str) -> bool {
-    UNAVAILABLE.iter().any(|start| reply.starts_with(start))
+    UNAVAILABLE_PREFIXES.iter().any(|start| reply.starts_with(start))
 }
 
 /// Tells an error that concerns one command from one that ends the round. Gives the text of the first kind.
@@ -292,7 +297,7 @@ struct Sender<'a> {
     link: &'a mut Link,
     selected: Option<u8>,
     /// For large keys. Redis closes a connection whose request exceeds `proto-max-bulk-len` or `client-query-buffer-limit`.
-    apart: Option<Link>,
+    large_key_link: Option<Link>,
 }
 
 impl Sender<'_> {
@@ -307,11 +312,12 @@ impl Sender<'_> {
 
     async fn send(&mut self, batch: Batch, refusals: &mut Refusals) -> Result<(), Error> {
         let Batch { database, keys, pipeline, is_large } = batch;
-        if let Some(why) = refusal(self.select(database).await)? {
+        if let Some(reason) = refusal(self.select(database).await)? {
             // A database that does not exist has no key to remove.
-            let is_missing = why.contains("out of range");
+            let is_missing = reason.contains("out of range");
             for (key, is_removed) in keys {
-                refusals.note((database, key), (!(is_removed && is_missing)).then(|| why.clone()));
+                refusals
+                    .record((database, key), (!(is_removed && is_missing)).then(|| reason.clone()));
             }
             return Ok(());
         }
@@ -319,30 +325,30 @@ impl Sender<'_> {
             self.link.send(&pipeline).await?;
         }
         for (key, _) in keys {
-            let why = if is_large {
-                self.send_apart(database, &pipeline).await?
+            let reason = if is_large {
+                self.send_large(database, &pipeline).await?
             } else {
-                refusal(within(QUIET_MAX, self.link.value()).await)?
+                refusal(with_timeout(IO_TIMEOUT, self.link.value()).await)?
             };
-            refusals.note((database, key), why);
+            refusals.record((database, key), reason);
         }
         Ok(())
     }
 
     /// Sends a large key. Gives why Redis has not taken it. If Redis is gone, the round fails on its other connection.
-    async fn send_apart(
+    async fn send_large(
         &mut self,
         database: u8,
         pipeline: &Pipeline,
     ) -> Result<Option<String>, Error> {
-        let mut link = match self.apart.take() {
+        let mut link = match self.large_key_link.take() {
             Some(link) => link,
-            None => self.shared.link().await?,
+            None => self.shared.connect().await?,
         };
         select(&mut link, database).await?;
         match link.run(pipeline).await {
             Ok(_) => {
-                self.apart = Some(link);
+                self.large_key_link = Some(link);
                 Ok(None)
             }
             Err(Error::Link(error)) => Ok(Some(format!(
@@ -355,15 +361,15 @@ impl Sender<'_> {
 }
 
 /// Makes commands of the changes. Ends early when their receiver is gone. Blocks.
-fn encode(changes: impl Iterator<Item = Change>, server: Server, to: &mpsc::Sender<Batch>) {
+fn encode(changes: impl Iterator<Item = Change>, server: ServerInfo, to: &mpsc::Sender<Batch>) {
     let send = |batch: Batch| batch.keys.is_empty() || to.blocking_send(batch).is_ok();
     let mut batch = Batch::default();
     for Change { database, key, mut payload, deadline } in changes {
         if server.is_valkey {
             payload = payload.map(rdb::payload_for_valkey);
         }
-        let is_large = payload.as_ref().is_some_and(|payload| payload.len() > TOGETHER_MAX);
-        if is_large || database != batch.database || batch.pipeline.bytes.len() >= TOGETHER_MAX {
+        let is_large = payload.as_ref().is_some_and(|payload| payload.len() > BATCH_BYTES_MAX);
+        if is_large || database != batch.database || batch.pipeline.bytes.len() >= BATCH_BYTES_MAX {
             let next = Batch { database, is_large, ..Batch::default() };
             if !send(std::mem::replace(&mut batch, next)) {
                 return;

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flag_of_serve_is_taken() {
+    fn serve_flags_are_parsed() {
         let all = serve(
             "serve --config f --name a --listen 127.0.0.1:1 --advertise 10.0.0.1:2 --host m --zone z --seed h:3 --seed i:4 \
              --bootstrap-expect 3 --secret-file s --data-dir d --restore b --resp [::1]:5 --http 127.0.0.1:6",
@@ -230,14 +230,14 @@ mod tests {
         assert_eq!(all.bootstrap_expect, Some(3));
         assert_eq!((all.host.as_deref(), all.zone.as_deref()), (Some("m"), Some("z")));
         assert_eq!(all.resp.unwrap().to_string(), "[::1]:5");
-        let meeting = serve("--rendezvous game --keep-state 90s");
-        assert_eq!(meeting.rendezvous.as_deref(), Some("game"));
-        assert_eq!(meeting.keep_state, Some(Duration::from_secs(90)));
+        let rendezvous = serve("--rendezvous game --keep-state 90s");
+        assert_eq!(rendezvous.rendezvous.as_deref(), Some("game"));
+        assert_eq!(rendezvous.keep_state, Some(Duration::from_secs(90)));
     }
 
     #[test]
     fn contradictions_and_unknown_flags_are_refused() {
-        for wrong in [
+        for invalid in [
             "serve --resp 127.0.0.1:1 --no-resp",
             "serve --http 127.0.0.1:1 --no-http",
             "serve --rendezvous game --seed h:1",
@@ -255,7 +255,7 @@ mod tests {
             "check-config",
             "--name a status",
         ] {
-            assert_eq!(parse(wrong).unwrap_err().exit_code(), 2, "{wrong}");
+            assert_eq!(parse(invalid).unwrap_err().exit_code(), 2, "{invalid}");
         }
     }
 
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn dev_has_three_nodes_on_the_ports_of_redis_and_up() {
+    fn dev_defaults_to_three_nodes_on_standard_ports() {
         let Some(Command::Dev(dev)) = parse("dev").unwrap().command else { panic!("not dev") };
         assert_eq!((dev.nodes, dev.resp_base, dev.http_base), (3, 6379, 7380));
     }

@@ -10,48 +10,49 @@ use quorate::admin::new_secret;
 use quorate::transport::Secret;
 
 use super::arguments::Dev;
-use super::serve::{Running, in_haste, runtime};
+use super::serve::{RunningNode, runtime, second_signal_error};
 use super::settings::Settings;
 use super::signals::Signals;
-use super::{Failure, files};
+use super::{Failure, file_limit};
 
 /// Runs a cluster until a signal ends it.
 pub(crate) fn dev(flags: &Dev) -> Result<(), Failure> {
-    let all = settings(flags, &new_secret()?, &free_addresses(flags.nodes)?)?;
-    files::raise(all.iter().map(|one| one.resp.files_needed()).sum());
+    let configs = settings(flags, &new_secret()?, &free_addresses(flags.nodes)?)?;
+    file_limit::raise(configs.iter().map(|config| config.resp.files_needed()).sum());
     runtime(None)?.block_on(async {
         let mut signals = Signals::listen()?;
-        let starts = try_join_all(all.into_iter().map(|one| Running::start(one, None)));
-        let Some(started) = signals.unless(starts).await else { return Ok(()) };
+        let starts =
+            try_join_all(configs.into_iter().map(|config| RunningNode::start(config, None)));
+        let Some(started) = signals.interruptible(starts).await else { return Ok(()) };
         let nodes = started?;
-        if let Some(failure) = signals.unless(live(&nodes)).await {
+        if let Some(failure) = signals.interruptible(run_until_failure(&nodes)).await {
             return Err(failure);
         }
-        let leaves = join_all(nodes.into_iter().map(Running::leave));
-        signals.unless(leaves).await.map(|_| ()).ok_or_else(in_haste)
+        let leaves = join_all(nodes.into_iter().map(RunningNode::leave));
+        signals.interruptible(leaves).await.map(|_| ()).ok_or_else(second_signal_error)
     })
 }
 
 /// Prints the `ready` lines once all nodes are in sync; returns only when one cannot go on.
-async fn live(nodes: &[Running]) -> Failure {
+async fn run_until_failure(nodes: &[RunningNode]) -> Failure {
     let mut stops = select_all(nodes.iter().map(|running| Box::pin(running.node.stopped())));
     tokio::select! {
         biased;
         (reason, ..) = &mut stops => return Failure::Fatal(reason),
         _ = join_all(nodes.iter().map(|running| running.node.ready())) => {}
     }
-    if let Err(failure) = nodes.iter().try_for_each(Running::announce) {
+    if let Err(failure) = nodes.iter().try_for_each(RunningNode::announce) {
         return failure;
     }
     if let Some(text) = welcome(nodes) {
         // Programs read standard output, so it has only the `ready` lines.
-        let _unseen = io::stderr().write_all(text.as_bytes());
+        let _ignored = io::stderr().write_all(text.as_bytes());
     }
     Failure::Fatal(stops.await.0)
 }
 
 /// Returns the lines that tell a newcomer what to try.
-fn welcome(nodes: &[Running]) -> Option<String> {
+fn welcome(nodes: &[RunningNode]) -> Option<String> {
     let (first, page) = nodes.first()?.addresses()?;
     let (first, last) = (first.port(), nodes.last()?.addresses()?.0.port());
     let size = match nodes.len() {
@@ -84,7 +85,7 @@ fn settings(
             Failure::Usage(format!("{flag} {base} leaves no {nodes} ports below 65536"))
         }),
     };
-    let mut all = Vec::new();
+    let mut configs = Vec::new();
     for (index, listen) in (0..flags.nodes).zip(addresses) {
         let mut settings = Settings::default();
         let name = format!("dev-{}", index + 1).parse().expect("a word and a number are a label");
@@ -98,42 +99,43 @@ fn settings(
         settings.resp.listen.set_port(port("--resp-base", flags.resp_base, index)?);
         settings.http.listen.set_port(port("--http-base", flags.http_base, index)?);
         settings.check().map_err(|error| Failure::Usage(error.to_string()))?;
-        all.push(settings);
+        configs.push(settings);
     }
-    Ok(all)
+    Ok(configs)
 }
 
 /// Finds free UDP addresses, all different. Another program may take one before the node does; then it is started again.
 fn free_addresses(count: u16) -> Result<Vec<SocketAddr>, Failure> {
-    let failed = |error| Failure::Fatal(format!("no free UDP port on this machine: {error}"));
+    let to_failure = |error| Failure::Fatal(format!("no free UDP port on this machine: {error}"));
     let bind = |_| UdpSocket::bind(("127.0.0.1", 0));
-    let sockets: Vec<UdpSocket> = (0..count).map(bind).collect::<Result<_, _>>().map_err(failed)?;
-    sockets.iter().map(UdpSocket::local_addr).collect::<Result<_, _>>().map_err(failed)
+    let sockets: Vec<UdpSocket> =
+        (0..count).map(bind).collect::<Result<_, _>>().map_err(to_failure)?;
+    sockets.iter().map(UdpSocket::local_addr).collect::<Result<_, _>>().map_err(to_failure)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn of(flags: &Dev) -> Result<Vec<Settings>, Failure> {
+    fn settings_for(flags: &Dev) -> Result<Vec<Settings>, Failure> {
         settings(flags, &Secret::generate([7; 32]), &free_addresses(flags.nodes).unwrap())
     }
 
     #[test]
     fn every_node_has_ports_of_its_own_and_knows_all_others() {
-        let all = of(&Dev { nodes: 3, resp_base: 6379, http_base: 0 }).unwrap();
-        let ports: Vec<u16> = all.iter().map(|one| one.resp.listen.port()).collect();
+        let configs = settings_for(&Dev { nodes: 3, resp_base: 6379, http_base: 0 }).unwrap();
+        let ports: Vec<u16> = configs.iter().map(|config| config.resp.listen.port()).collect();
         assert_eq!(ports, [6379, 6380, 6381]);
-        for one in &all {
-            assert_eq!((one.http.listen.port(), one.node.seeds.len()), (0, 2));
-            assert!(!one.node.seeds.contains(&one.node.listen.to_string()));
-            assert!(one.resp.listen.ip().is_loopback() && one.http.listen.ip().is_loopback());
+        for config in &configs {
+            assert_eq!((config.http.listen.port(), config.node.seeds.len()), (0, 2));
+            assert!(!config.node.seeds.contains(&config.node.listen.to_string()));
+            assert!(config.resp.listen.ip().is_loopback() && config.http.listen.ip().is_loopback());
         }
     }
 
     #[test]
     fn ports_beyond_the_last_one_are_refused() {
-        let refused = of(&Dev { nodes: 3, resp_base: 65_534, http_base: 0 });
+        let refused = settings_for(&Dev { nodes: 3, resp_base: 65_534, http_base: 0 });
         let Err(Failure::Usage(text)) = refused else { panic!("port 65536 is taken for one") };
         assert!(text.contains("--resp-base 65534"), "{text}");
     }

@@ -11,17 +11,17 @@ use super::{Failure, serve, settings};
 
 /// Runs a node with a bridge until a signal asks it to leave.
 pub(crate) fn run(flags: &Follow) -> Result<(), Failure> {
-    let (mut settings, url) = settings::with_url(&flags.serve)?;
+    let (mut settings, url) = settings::load(&flags.serve)?;
     settings.bridge.url.clone_from(&flags.url);
     settings.bridge.write_back |= flags.write_back;
     serve::run((settings, url), &flags.serve)
 }
 
 /// Gives a bridge the order that the flags name, if any. Gives its status.
-pub(crate) fn steer(flags: &Follow) -> Result<String, Failure> {
+pub(crate) fn control(flags: &Follow) -> Result<String, Failure> {
     let mut address = match flags.serve.http {
         Some(address) => address,
-        None => settings::with_url(&flags.serve)?.0.http.listen,
+        None => settings::load(&flags.serve)?.0.http.listen,
     };
     if address.ip().is_unspecified() {
         address.set_ip(Ipv4Addr::LOCALHOST.into());
@@ -32,8 +32,8 @@ pub(crate) fn steer(flags: &Follow) -> Result<String, Failure> {
         flags.write_back.then_some("write-back"),
         flags.force.then_some("force"),
     ];
-    let order = words.into_iter().flatten().collect::<Vec<_>>().join(" ");
-    let header = (!order.is_empty()).then_some(("quorate-follow", order.as_str()));
+    let command = words.into_iter().flatten().collect::<Vec<_>>().join(" ");
+    let header = (!command.is_empty()).then_some(("quorate-follow", command.as_str()));
     let text = http::ask(&format!("http://{address}/follow"), header)?;
     Ok(text.lines().map(|line| plain(line) + "\n").collect())
 }

@@ -5,7 +5,7 @@
 
 pub(crate) mod arguments;
 pub(crate) mod dev;
-pub(crate) mod files;
+pub(crate) mod file_limit;
 pub(crate) mod follow;
 pub(crate) mod serve;
 pub(crate) mod settings;

@@ -17,11 +17,11 @@ use tokio::runtime::{Builder, Runtime};
 use super::arguments::Serve;
 use super::settings::Settings;
 use super::signals::{Hangups, Signals};
-use super::{Failure, files, settings};
+use super::{Failure, file_limit, settings};
 
 /// Runs one node until a signal asks it to leave.
 pub(crate) fn serve(flags: &Serve) -> Result<(), Failure> {
-    run(settings::with_url(flags)?, flags)
+    run(settings::load(flags)?, flags)
 }
 
 /// The same, with settings that were read already.
@@ -35,34 +35,34 @@ pub(crate) fn run((settings, url): (Settings, Option<Url>), flags: &Serve) -> Re
     if let Some(url) = url {
         options = options.url(url);
     }
-    let meeting = name.map(|name| (name, options));
-    if !settings.can_be_joined() && meeting.is_none() {
+    let discovery = name.map(|name| (name, options));
+    if !settings.can_be_joined() && discovery.is_none() {
         tracing::info!("no secret is set, so no other node can join (see QUORATE_URL)");
     }
     // Each client of a bridge has a connection to Redis.
-    let sides = if settings.bridge.url.is_some() { 2 } else { 1 };
-    files::raise(settings.resp.files_needed().saturating_mul(sides));
-    let has_files = settings.node.certificate_file.is_some();
+    let files_per_client = if settings.bridge.url.is_some() { 2 } else { 1 };
+    file_limit::raise(settings.resp.files_needed().saturating_mul(files_per_client));
+    let has_certificate_files = settings.node.certificate_file.is_some();
     runtime(Some(flags.threads.unwrap_or(1)))?.block_on(async {
         let mut signals = Signals::listen()?;
-        let hangups = has_files.then(Hangups::listen).transpose()?;
-        let Some(started) = signals.unless(Box::pin(Running::start(settings, meeting))).await
+        let hangups = has_certificate_files.then(Hangups::listen).transpose()?;
+        let Some(started) = signals.interruptible(Box::pin(RunningNode::start(settings, discovery))).await
         else {
             return Ok(());
         };
         let running = started?;
-        let living = async {
+        let serving = async {
             tokio::select! {
-                failure = running.live() => Err(failure),
-                Some(why) = async { Some(running.bridge.as_ref()?.failed().await) } => Ok(why),
+                failure = running.run_until_failure() => Err(failure),
+                Some(reason) = async { Some(running.bridge.as_ref()?.failed().await) } => Ok(reason),
                 never = reload(&running.node, hangups) => match never {},
             }
         };
         // A node whose bridge has failed is sound, and may have a vote to hand over.
-        let why = signals.unless(living).await.transpose()?;
+        let reason = signals.interruptible(serving).await.transpose()?;
         let node = running.node.clone();
-        signals.unless(running.leave()).await.ok_or_else(in_haste)?;
-        why.or_else(|| node.unsaved()).map_or(Ok(()), |why| Err(Failure::Fatal(why)))
+        signals.interruptible(running.leave()).await.ok_or_else(second_signal_error)?;
+        reason.or_else(|| node.unsaved()).map_or(Ok(()), |reason| Err(Failure::Fatal(reason)))
     })
 }
 
@@ -85,75 +85,81 @@ pub(crate) fn runtime(threads: Option<u16>) -> Result<Runtime, Failure> {
     if let Some(threads) = threads {
         builder.worker_threads(threads.into());
     }
-    let failed = |error| Failure::Fatal(format!("cannot start the runtime: {error}"));
-    builder.enable_all().build().map_err(failed)
+    let to_failure = |error| Failure::Fatal(format!("cannot start the runtime: {error}"));
+    builder.enable_all().build().map_err(to_failure)
 }
 
-pub(crate) fn in_haste() -> Failure {
+pub(crate) fn second_signal_error() -> Failure {
     Failure::Fatal("a second signal ended the node before it had left its cluster".to_owned())
 }
 
 /// A node and its listeners.
-pub(crate) struct Running {
+pub(crate) struct RunningNode {
     pub(crate) node: Node,
     bridge: Option<Bridge>,
     resp: Option<resp::Server>,
     http: Option<http::Server>,
 }
 
-impl Running {
+impl RunningNode {
     /// Starts the node, in the cluster that meets on this machine under the name in `meeting` if one is given, then opens its
     /// ports.
     pub(crate) async fn start(
         settings: Settings,
-        meeting: Option<(&str, rendezvous::Options)>,
+        discovery: Option<(&str, rendezvous::Options)>,
     ) -> Result<Self, Failure> {
         let (config, resp, http) = settings.split();
-        let node = match meeting {
+        let node = match discovery {
             Some((name, options)) => {
                 options.begin(name, config).await.map_err(|error| Failure::of_meeting(&error))
             }
             None => Node::start(config).await.map_err(|error| Failure::of_node(&error)),
         }?;
         let mut running = Self { node, bridge: None, resp: None, http: None };
-        if let Err(failure) = running.open(resp, http).await {
+        if let Err(failure) = running.open_ports(resp, http).await {
             running.leave().await;
             return Err(failure);
         }
         Ok(running)
     }
 
-    async fn open(&mut self, resp: resp::Table, http: http::Table) -> Result<(), Failure> {
+    async fn open_ports(&mut self, resp: resp::Table, http: http::Table) -> Result<(), Failure> {
         let usage = |error: &dyn fmt::Display| Failure::Usage(error.to_string());
         self.bridge = Bridge::start(&self.node).map_err(|error| usage(&error))?;
         let (node, bridge) = (&self.node, &self.bridge);
         let is_fleet = node.config().cluster.bootstrap_expect == 0;
         if http.enabled {
-            let may_move = is_fleet && http.listen == http::Config::default().listen;
+            let try_next_port = is_fleet && http.listen == http::Config::default().listen;
             let bind = async |listen| {
                 let config = http::Config { listen, ..http.base.clone() };
                 let access = http.extension.clone();
                 http::Server::bind_with_access(node.clone(), bridge.clone(), &config, access).await
             };
-            self.http =
-                Some(first_free(http.listen, may_move, bind).await.map_err(|error| usage(&error))?);
+            self.http = Some(
+                bind_first_free(http.listen, try_next_port, bind)
+                    .await
+                    .map_err(|error| usage(&error))?,
+            );
         }
         if resp.enabled {
-            let may_move = is_fleet && resp.listen == resp::Config::default().listen;
+            let try_next_port = is_fleet && resp.listen == resp::Config::default().listen;
             let bind = async |listen| {
                 let config = resp::Config { listen, ..resp.base.clone() };
                 let access = resp.extension.clone();
                 resp::Server::bind_with_access(node.clone(), bridge.clone(), config, access).await
             };
-            self.resp =
-                Some(first_free(resp.listen, may_move, bind).await.map_err(|error| usage(&error))?);
+            self.resp = Some(
+                bind_first_free(resp.listen, try_next_port, bind)
+                    .await
+                    .map_err(|error| usage(&error))?,
+            );
         }
         Ok(())
     }
 
     /// Prints the `ready` line; returns only when the node cannot go on. Whether it is in sync with a cluster,
     /// `/readyz` tells; until then requests wait.
-    async fn live(&self) -> Failure {
+    async fn run_until_failure(&self) -> Failure {
         match self.announce() {
             Ok(()) => Failure::Fatal(self.node.stopped().await),
             Err(failure) => failure,
@@ -163,9 +169,10 @@ impl Running {
     /// Says on standard output that the ports are open.
     pub(crate) fn announce(&self) -> Result<(), Failure> {
         let node = self.node.status().node;
-        let shown = |address: Option<SocketAddr>| address.map_or("-".to_owned(), |a| a.to_string());
-        let resp = shown(self.resp.as_ref().map(resp::Server::address));
-        let http = shown(self.http.as_ref().map(http::Server::address));
+        let or_dash =
+            |address: Option<SocketAddr>| address.map_or("-".to_owned(), |a| a.to_string());
+        let resp = or_dash(self.resp.as_ref().map(resp::Server::address));
+        let http = or_dash(self.http.as_ref().map(http::Server::address));
         let (id, cluster) = (node.id, node.address);
         super::answer(&format!("ready node={id} cluster={cluster} resp={resp} http={http}\n"))
     }
@@ -191,12 +198,12 @@ impl Running {
 }
 
 /// Opens a port. With `may_move` it takes the next one while the address is in use, as several processes of a machine need.
-async fn first_free<T, E: std::error::Error>(
+async fn bind_first_free<T, E: std::error::Error>(
     mut address: SocketAddr,
-    may_move: bool,
+    try_next_port: bool,
     bind: impl AsyncFn(SocketAddr) -> Result<T, E>,
 ) -> Result<T, E> {
-    let last = address.port().saturating_add(if may_move { 255 } else { 0 });
+    let last = address.port().saturating_add(if try_next_port { 255 } else { 0 });
     let is_in_use = |error: &E| {
         let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
         let kind = cause.map(io::Error::kind);
@@ -209,7 +216,7 @@ async fn first_free<T, E: std::error::Error>(
             Err(error) if address.port() < last && is_in_use(&error) => {
                 address.set_port(address.port() + 1)
             }
-            opened => return opened,
+            result => return result,
         }
     }
 }

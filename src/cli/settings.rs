@@ -21,16 +21,16 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[cfg(test)]
 fn settings(flags: &Serve) -> Result<Settings, Failure> {
-    with_url(flags).map(|(settings, _)| settings)
+    load(flags).map(|(settings, _)| settings)
 }
 
 /// Reads the file, if one is named, and lays the flags and the URL over it. Gives the URL too.
-pub(crate) fn with_url(flags: &Serve) -> Result<(Settings, Option<Url>), Failure> {
+pub(crate) fn load(flags: &Serve) -> Result<(Settings, Option<Url>), Failure> {
     let mut settings = match &flags.config {
         Some(path) => read(path)?,
         None => Settings::default(),
     };
-    lay_over(&mut settings, flags)?;
+    apply_flags(&mut settings, flags)?;
     let url = flags
         .fleet
         .as_deref()
@@ -39,34 +39,34 @@ pub(crate) fn with_url(flags: &Serve) -> Result<(Settings, Option<Url>), Failure
     if let Some(url) = &url {
         url.apply(&mut settings);
     }
-    let place =
+    let prefix =
         flags.config.as_deref().map_or(String::new(), |path| format!("{}: ", path.display()));
-    settings.check().map_err(|error| Failure::Usage(format!("{place}{error}")))?;
-    settings.cluster.read_users().map_err(|error| Failure::Usage(format!("{place}{error}")))?;
+    settings.check().map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
+    settings.cluster.read_users().map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
     let Settings { resp, http, .. } = &settings;
-    resp.extension.check(resp).map_err(|error| Failure::Usage(format!("{place}{error}")))?;
-    http.extension.check(http).map_err(|error| Failure::Usage(format!("{place}{error}")))?;
-    Bridge::check(&settings.bridge).map_err(|error| Failure::Usage(format!("{place}{error}")))?;
+    resp.extension.check(resp).map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
+    http.extension.check(http).map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
+    Bridge::check(&settings.bridge).map_err(|error| Failure::Usage(format!("{prefix}{error}")))?;
     Ok((settings, url))
 }
 
 /// Checks a configuration file as `serve` would.
 pub(crate) fn check_config(path: &Path) -> Result<(), Failure> {
-    with_url(&Serve { config: Some(path.to_owned()), ..Serve::default() }).map(|_| ())
+    load(&Serve { config: Some(path.to_owned()), ..Serve::default() }).map(|_| ())
 }
 
 fn read(path: &Path) -> Result<Settings, Failure> {
-    let wrong = |what: String| Failure::Usage(format!("{}: {what}", path.display()));
-    let size = std::fs::metadata(path).map_err(|error| wrong(error.to_string()))?.len();
+    let invalid = |reason: String| Failure::Usage(format!("{}: {reason}", path.display()));
+    let size = std::fs::metadata(path).map_err(|error| invalid(error.to_string()))?.len();
     if size > FILE_BYTES_MAX {
-        return Err(wrong(format!("{size} bytes exceed the limit of {FILE_BYTES_MAX}")));
+        return Err(invalid(format!("{size} bytes exceed the limit of {FILE_BYTES_MAX}")));
     }
-    let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
-    let text = codec::text::decode(&bytes).map_err(|error| wrong(error.to_string()))?;
-    Settings::read(&text).map_err(|error| wrong(error.to_string()))
+    let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
+    let text = codec::text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
+    Settings::read(&text).map_err(|error| invalid(error.to_string()))
 }
 
-fn lay_over(settings: &mut Settings, flags: &Serve) -> Result<(), Failure> {
+fn apply_flags(settings: &mut Settings, flags: &Serve) -> Result<(), Failure> {
     let Settings { cluster, node, resp, http, .. } = settings;
     if let Some(name) = &flags.name {
         let name = name.parse().map_err(|error| Failure::Usage(format!("--name: {error}")))?;
@@ -107,17 +107,17 @@ fn lay_over(settings: &mut Settings, flags: &Serve) -> Result<(), Failure> {
     access.advertise_host = flags.resp_host.clone().or(access.advertise_host.take());
     access.unix_socket = flags.unix_socket.clone().or(access.unix_socket.take());
     if let Some(files) = flags.tls_cert_file.as_ref().zip(flags.tls_key_file.as_ref()) {
-        let tls = lay_files_over(&mut access.tls, files);
+        let tls = set_tls_files(&mut access.tls, files);
         tls.authorities_file = flags.tls_ca_cert_file.clone().or(tls.authorities_file.take());
         if flags.https {
-            lay_files_over(&mut http.extension.tls, files);
+            set_tls_files(&mut http.extension.tls, files);
         }
     }
     Ok(())
 }
 
 /// Changes the certificate and its key, and keeps what the file says about client certificates.
-fn lay_files_over<'a>(
+fn set_tls_files<'a>(
     tls: &'a mut Option<Tls>,
     (certificate, key): (&PathBuf, &PathBuf),
 ) -> &'a mut Tls {
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn file_in_utf_16_is_read_and_one_in_a_code_page_is_refused_by_its_line() {
+    fn utf_16_is_accepted_and_code_page_is_rejected_with_line_number() {
         let text = "\u{feff}[node]\r\nname = \"wide\"\r\n";
         let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let settings = with_file(wide, Serve::default()).unwrap();
@@ -162,13 +162,13 @@ mod tests {
     }
 
     #[test]
-    fn flag_of_an_address_opens_a_port_that_the_file_closes() {
+    fn address_flag_enables_port_disabled_in_file() {
         let flags = Serve { http: Some(([127, 0, 0, 1], 0).into()), ..Serve::default() };
         assert!(with_file("http = { enabled = false }", flags).unwrap().http.enabled);
     }
 
     #[test]
-    fn every_mistake_is_one_line_that_names_it() {
+    fn errors_are_one_line_and_name_the_cause() {
         for (file, flags, expected) in [
             ("bogus = 1", Serve::default(), "node.toml: line 1: unknown field `bogus`"),
             ("[http]\nprot = 1", Serve::default(), "node.toml: line 2: unknown field `prot`"),
@@ -211,14 +211,14 @@ mod tests {
         keys
     }
 
-    fn keys_of(name: &str, value: &serde_json::Value, keys: &mut BTreeSet<String>) {
+    fn collect_keys(name: &str, value: &serde_json::Value, keys: &mut BTreeSet<String>) {
         let Some(inner) = value.as_object() else {
             keys.insert(name.to_owned());
             return;
         };
         for (key, value) in inner {
             let name = if name.is_empty() { key.clone() } else { format!("{name}.{key}") };
-            keys_of(&name, value, keys);
+            collect_keys(&name, value, keys);
         }
     }
 
@@ -227,7 +227,7 @@ mod tests {
         let text = include_str!("../../config/node.toml");
         assert_eq!(Settings::from_toml(text).unwrap(), Settings::default());
         let mut keys = BTreeSet::new();
-        keys_of("", &serde_json::to_value(Settings::default()).unwrap(), &mut keys);
+        collect_keys("", &serde_json::to_value(Settings::default()).unwrap(), &mut keys);
         assert_eq!(keys_of_text(text), keys);
     }
 

@@ -66,11 +66,11 @@ impl Signals {
 
 impl Signals {
     /// Runs `work`. Returns `None` if a signal arrives first.
-    pub(crate) async fn unless<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn interruptible<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             () = self.next() => None,
-            done = work => Some(done),
+            output = work => Some(output),
         }
     }
 }

@@ -4,13 +4,13 @@
 //! score parses back to the same double, including `-0`.
 
 /// Up to here whole numbers are printed with all their digits. Source: Redis 7.2, `double2ll`.
-const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
+const PLAIN_INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
 
 /// Prints a number as Redis 7.2 does (`d2string`): the fewest digits that read back as the same double, with an exponent
 /// where that is much shorter.
 #[must_use]
 pub fn text(number: f64) -> String {
-    if number.fract() == 0.0 && number.abs() < WHOLE_MAX {
+    if number.fract() == 0.0 && number.abs() < PLAIN_INTEGER_MAX {
         return format!("{number:.0}");
     }
     if !number.is_finite() {
@@ -21,7 +21,7 @@ pub fn text(number: f64) -> String {
     let digits = digits.replace('.', "");
     let exponent: i32 = exponent.parse().unwrap_or(0);
     let sign = if number < 0.0 { "-" } else { "" };
-    format!("{sign}{}", place_point(&digits, exponent))
+    format!("{sign}{}", format_digits(&digits, exponent))
 }
 
 /// Prints a longitude or a latitude as Redis 7.2 does: 17 decimals, without the zeros at the end. Near zero this loses digits.
@@ -32,15 +32,15 @@ pub fn coordinate(degrees: f64) -> String {
 
 /// Puts the point, and zeros or an exponent, to the digits of a number whose first one counts 10^`exponent`. Source: Redis
 /// 7.2, `emit_digits`.
-fn place_point(digits: &str, exponent: i32) -> String {
+fn format_digits(digits: &str, exponent: i32) -> String {
     let size = exponent.unsigned_abs() as usize;
     let (first, rest) = digits.split_at(1);
     // How many digits stand behind the point.
-    let behind = i32::try_from(digits.len()).unwrap_or(i32::MAX) - 1 - exponent;
-    if behind <= 0 && size < digits.len() + 7 {
+    let decimals = i32::try_from(digits.len()).unwrap_or(i32::MAX) - 1 - exponent;
+    if decimals <= 0 && size < digits.len() + 7 {
         return format!("{digits:0<width$}", width = size + 1);
     }
-    if behind > 0 && (behind < 7 || size < 4) {
+    if decimals > 0 && (decimals < 7 || size < 4) {
         if exponent < 0 {
             return format!("0.{}{digits}", "0".repeat(size - 1));
         }

@@ -59,14 +59,14 @@ pub fn size_of<T: Serialize>(value: &T) -> usize {
 /// # Errors
 /// When the version is another one, when the bytes are no such value, or when some are left over.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    match decode_start(bytes)? {
+    match decode_prefix(bytes)? {
         (value, 0) => Ok(value),
         (_, count) => Err(Error::Trailing { count }),
     }
 }
 
 /// Decodes the value with which `bytes` begin, and tells how many bytes are left.
-pub(crate) fn decode_start<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), Error> {
+pub(crate) fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), Error> {
     let (&version, rest) = bytes.split_first().ok_or(Error::Empty)?;
     if version != VERSION {
         return Err(Error::Version { found: version });

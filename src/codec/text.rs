@@ -34,22 +34,22 @@ pub fn decode(bytes: &[u8]) -> Result<String, Error> {
 
 fn utf8(bytes: &[u8]) -> Result<String, Error> {
     let text = std::str::from_utf8(bytes).map_err(|error| {
-        let read = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        let line = 1 + read.iter().filter(|byte| **byte == b'\n').count();
+        let valid = bytes.get(..error.valid_up_to()).unwrap_or_default();
+        let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
         Error { line, encoding: "Windows-1252 or another code page" }
     })?;
     Ok(text.to_owned())
 }
 
-fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> Result<String, Error> {
+fn utf16(bytes: &[u8], code_unit: fn([u8; 2]) -> u16) -> Result<String, Error> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(pairs.len());
     let damaged = |text: &str| Error {
         line: 1 + text.matches('\n').count(),
         encoding: "UTF-16 with bytes missing",
     };
-    for letter in char::decode_utf16(pairs.iter().map(|pair| number(*pair))) {
-        text.push(letter.map_err(|_| damaged(&text))?);
+    for character in char::decode_utf16(pairs.iter().map(|pair| code_unit(*pair))) {
+        text.push(character.map_err(|_| damaged(&text))?);
     }
     if rest.is_empty() { Ok(text) } else { Err(damaged(&text)) }
 }
@@ -60,18 +60,18 @@ mod tests {
 
     const TEXT: &str = "[node]\r\nname = \"köln\" # 🎲\r\n";
 
-    fn wide(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        text.encode_utf16().flat_map(bytes).collect()
+    fn encode_utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(to_bytes).collect()
     }
 
     #[test]
-    fn text_is_the_same_in_every_encoding_that_is_read() {
+    fn supported_encodings_decode_to_the_same_text() {
         for mark in ["", "\u{feff}"] {
             let marked = format!("{mark}{TEXT}");
             for bytes in [
                 marked.clone().into_bytes(),
-                wide(&marked, u16::to_le_bytes),
-                wide(&marked, u16::to_be_bytes),
+                encode_utf16(&marked, u16::to_le_bytes),
+                encode_utf16(&marked, u16::to_be_bytes),
             ] {
                 assert_eq!(decode(&bytes).as_deref(), Ok(TEXT), "{bytes:x?}");
             }
@@ -87,7 +87,7 @@ mod tests {
         let utf32: Vec<u8> =
             "\u{feff}a\n".chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
         assert_eq!(decode(&utf32).unwrap_err().encoding, "UTF-32");
-        let mut torn = wide("a\nb", u16::to_le_bytes);
+        let mut torn = encode_utf16("a\nb", u16::to_le_bytes);
         torn.pop();
         assert_eq!(decode(&torn).unwrap_err().line, 2);
         assert!(decode(b"\xff\xfe\x00\xd8a\0").is_err());

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Command;
 use super::arguments::Arguments;
 use super::list::{End, ListCommand};
-use super::lists::parse::{end, first_of};
+use super::lists::parse::{end, mpop_arguments};
 use super::reply::Error;
 use super::sorted_set::Side;
 use super::stream_group::GroupRead;
@@ -176,7 +176,7 @@ pub(super) const SPECS: &[Spec] = &[
     ROWS.keyed("brpoplpush", 4, MOVE, (1, 2, 1), "Moves an element, or waits.", move_element),
 ];
 
-const fn done(command: BlockingCommand) -> Result<Command, Error> {
+const fn wrap(command: BlockingCommand) -> Result<Command, Error> {
     Ok(Command::List(ListCommand::Blocking(command)))
 }
 
@@ -184,13 +184,13 @@ fn pop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let end = if arguments.name() == "blpop" { End::Left } else { End::Right };
     let mut keys = arguments.remaining();
     let timeout = keys.pop().filter(|_| !keys.is_empty()).ok_or_else(|| arguments.wrong_arity())?;
-    done(BlockingCommand::Pop { keys, end, timeout: parse_timeout(&timeout)? })
+    wrap(BlockingCommand::Pop { keys, end, timeout: parse_timeout(&timeout)? })
 }
 
 fn pop_first(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let timeout = arguments.take()?;
-    let (keys, end, count) = first_of(arguments)?;
-    done(BlockingCommand::PopFirst { keys, end, count, timeout: parse_timeout(&timeout)? })
+    let (keys, end, count) = mpop_arguments(arguments)?;
+    wrap(BlockingCommand::PopFirst { keys, end, count, timeout: parse_timeout(&timeout)? })
 }
 
 fn move_element(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -200,7 +200,7 @@ fn move_element(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         _ => (end(arguments)?, end(arguments)?),
     };
     let timeout = parse_timeout(&arguments.take()?)?;
-    done(BlockingCommand::Move { source, destination, from, to, timeout })
+    wrap(BlockingCommand::Move { source, destination, from, to, timeout })
 }
 
 /// Reads a time-out in seconds, rounded up to a millisecond; 0 is for ever.
@@ -208,9 +208,9 @@ fn move_element(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 /// # Errors
 /// Redis' text when it is no number, is negative, or does not fit 63 bits of milliseconds.
 pub(super) fn parse_timeout(text: &[u8]) -> Result<Option<Duration>, Error> {
-    let no_float = || Error::text("ERR timeout is not a float or out of range");
+    let not_a_float = || Error::text("ERR timeout is not a float or out of range");
     let seconds = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
-    let seconds = seconds.filter(|seconds| !seconds.is_nan()).ok_or_else(no_float)?;
+    let seconds = seconds.filter(|seconds| !seconds.is_nan()).ok_or_else(not_a_float)?;
     let millis = (seconds * 1000.0).ceil();
     if millis < 0.0 {
         return Err(Error::text("ERR timeout is negative"));

@@ -199,7 +199,7 @@ pub fn too_many() -> Error {
 }
 
 /// An error that quotes a client's word between two texts.
-pub(crate) fn quoting(before: &str, word: &[u8], after: &str) -> Error {
+pub(crate) fn error_quoting(before: &str, word: &[u8], after: &str) -> Error {
     let word = String::from_utf8_lossy(word.get(..NAME_MAX).unwrap_or(word));
     Error::Text(format!("ERR {before}{}{after}", word.replace(['\r', '\n'], " ")).into())
 }
@@ -215,14 +215,28 @@ const CONTAINER: Spec = Spec {
     parse: None,
 };
 const NO_KEYS: (i8, i8, i8) = (0, 0, 0);
-const LOADS: &str = "write denyoom noscript";
+const LOAD_FLAGS: &str = "write denyoom noscript";
 
 pub(super) const SPECS: &[Spec] = &[
     CONTAINER,
-    ROWS.keyed("fcall", -3, script::RUNS, NO_KEYS, "Calls a function.", call),
-    ROWS.keyed("fcall_ro", -3, script::READS, NO_KEYS, "Calls a function that only reads.", call),
-    ROWS.keyed("function|load", -3, LOADS, NO_KEYS, "Loads a library.", load),
-    ROWS.keyed("function|restore", -3, LOADS, NO_KEYS, "Loads libraries of a payload.", restore),
+    ROWS.keyed("fcall", -3, script::RUN_FLAGS, NO_KEYS, "Calls a function.", call),
+    ROWS.keyed(
+        "fcall_ro",
+        -3,
+        script::RO_FLAGS,
+        NO_KEYS,
+        "Calls a function that only reads.",
+        call,
+    ),
+    ROWS.keyed("function|load", -3, LOAD_FLAGS, NO_KEYS, "Loads a library.", load),
+    ROWS.keyed(
+        "function|restore",
+        -3,
+        LOAD_FLAGS,
+        NO_KEYS,
+        "Loads libraries of a payload.",
+        restore,
+    ),
     ROWS.keyed("function|delete", 3, "write noscript", NO_KEYS, "Removes a library.", delete),
     ROWS.keyed("function|flush", -2, "write noscript", NO_KEYS, "Removes all libraries.", flush),
     ROWS.keyed("function|list", -2, "noscript", NO_KEYS, "Describes libraries.", list),
@@ -238,29 +252,29 @@ fn call(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let name = arguments.take()?;
     parse_integer(&arguments.clone().take()?)
         .ok_or(Error::text("ERR Bad number of keys provided"))?;
-    script::run_of(ScriptName::FUNCTION, Some(name), arguments)
+    script::parse_run(ScriptName::FUNCTION, Some(name), arguments)
 }
 
 fn load(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let mut policy = Policy::Append;
     while arguments.len() > 1 {
         if !arguments.keyword("replace") {
-            return Err(quoting("Unknown option given: ", &arguments.take()?, ""));
+            return Err(error_quoting("Unknown option given: ", &arguments.take()?, ""));
         }
         policy = Policy::Replace;
     }
     Ok(FunctionCommand::Load { code: arguments.take()?, policy }.into())
 }
 
-fn too_many_words(subcommand: &str) -> Error {
+fn too_many_arguments(subcommand: &str) -> Error {
     let before = "unknown subcommand or wrong number of arguments for '";
-    quoting(before, subcommand.as_bytes(), "'. Try FUNCTION HELP.")
+    error_quoting(before, subcommand.as_bytes(), "'. Try FUNCTION HELP.")
 }
 
 fn restore(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let payload = arguments.take()?;
     let policy = if arguments.len() > 1 {
-        return Err(too_many_words("RESTORE"));
+        return Err(too_many_arguments("RESTORE"));
     } else if arguments.is_empty() || arguments.keyword("append") {
         Policy::Append
     } else if arguments.keyword("replace") {
@@ -291,7 +305,7 @@ fn delete(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 fn flush(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     if arguments.len() > 1 {
-        return Err(too_many_words("FLUSH"));
+        return Err(too_many_arguments("FLUSH"));
     }
     if !(arguments.is_empty() || arguments.keyword("sync") || arguments.keyword("async")) {
         return Err(Error::text("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
@@ -308,7 +322,7 @@ fn list(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             let missing = Error::text("ERR library name argument was not given");
             pattern = Some(arguments.take().map_err(|_| missing)?);
         } else {
-            return Err(quoting("Unknown argument ", &arguments.take()?, ""));
+            return Err(error_quoting("Unknown argument ", &arguments.take()?, ""));
         }
     }
     if pattern.as_ref().is_some_and(|pattern| pattern.len() > NAME_MAX) {

@@ -21,19 +21,19 @@ pub fn matching<'a, T: Copy>(
     command: &Command,
     patterns: impl Iterator<Item = (&'a [u8], T)> + Clone,
 ) -> Option<T> {
-    let of_key = |key: &Bytes| {
+    let match_key = |key: &Bytes| {
         let mut patterns = patterns.clone();
-        patterns.find(|(pattern, _)| Glob::of_names(pattern).matches(key)).map(|(_, found)| found)
+        patterns.find(|(pattern, _)| Glob::of_names(pattern).matches(key)).map(|(_, value)| value)
     };
-    let (one, pairs) = made(command);
-    let mut all = one.into_iter().chain(pairs.iter().map(|(key, _)| key)).map(of_key);
-    let first = all.next()??;
-    all.all(|found| found.is_some()).then_some(first)
+    let (single_key, pairs) = bindable_keys(command);
+    let mut values = single_key.into_iter().chain(pairs.iter().map(|(key, _)| key)).map(match_key);
+    let first = values.next()??;
+    values.all(|value| value.is_some()).then_some(first)
 }
 
 /// The keys that a command makes: one, or those of many pairs.
-fn made(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
-    let one = match command {
+fn bindable_keys(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
+    let single_key = match command {
         Command::String(StringCommand::SetMany { pairs } | StringCommand::SetManyNew { pairs }) => {
             return (None, pairs);
         }
@@ -66,10 +66,10 @@ fn made(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
             | BitCommand::Combine { destination: key, .. }
             | BitCommand::Fields { key, .. },
         ) => Some(key),
-        Command::String(StringCommand::Conditional(command)) => return made_if(command),
+        Command::String(StringCommand::Conditional(command)) => return conditional_keys(command),
         Command::String(StringCommand::HyperLogLog(command)) => command.written(),
         Command::SortedSet(SortedSetCommand::Geo(command)) => command.written(),
-        Command::Stream(StreamCommand::Group(command)) => made_for_group(command),
+        Command::Stream(StreamCommand::Group(command)) => group_key(command),
         // Who reads several streams for a group is bound as the first one says.
         Command::List(ListCommand::Blocking(BlockingCommand::ReadGroup { read, .. })) => {
             read.keys.first()
@@ -95,10 +95,10 @@ fn made(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
         | Command::Claim(_)
         | Command::Script(_) => None,
     };
-    (one, &[])
+    (single_key, &[])
 }
 
-fn made_if(command: &ConditionalCommand) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
+fn conditional_keys(command: &ConditionalCommand) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
     match command {
         ConditionalCommand::Set { key, .. } => (Some(key), &[]),
         ConditionalCommand::SetMany { pairs, .. } => (None, pairs),
@@ -106,7 +106,7 @@ fn made_if(command: &ConditionalCommand) -> (Option<&Bytes>, &[(Bytes, Bytes)]) 
     }
 }
 
-fn made_for_group(command: &GroupCommand) -> Option<&Bytes> {
+fn group_key(command: &GroupCommand) -> Option<&Bytes> {
     match command {
         GroupCommand::Claim { key, .. } | GroupCommand::ClaimNext { key, .. } => Some(key),
         GroupCommand::Read(read) => read.keys.first(),

@@ -157,8 +157,8 @@ impl Command {
     pub fn parse(words: &[Bytes]) -> Result<Self, Error> {
         let spec = table::resolve(words)?;
         let parse = spec.parse.ok_or_else(|| Error::Text(unknown_command(words).into()))?;
-        let named = if spec.name.contains('|') { 2 } else { 1 };
-        parse(&mut Arguments::new(spec.name, words.get(named..).unwrap_or_default()))
+        let name_words = if spec.name.contains('|') { 2 } else { 1 };
+        parse(&mut Arguments::new(spec.name, words.get(name_words..).unwrap_or_default()))
     }
 
     /// Looks at the keys among the words of a request, which are no longer than `key_max` bytes.
@@ -258,22 +258,22 @@ impl Command {
 /// Redis' text for a command that does not exist: the name as it was sent, and as many arguments as fit 128 bytes.
 #[must_use]
 pub fn unknown_command(words: &[Bytes]) -> String {
-    const SHOWN_MAX: usize = 128;
-    let shown = |word: &[u8], most: usize| {
-        let word = word.get(..most.min(word.len())).unwrap_or(word);
+    const QUOTED_LEN_MAX: usize = 128;
+    let excerpt = |word: &[u8], max_len: usize| {
+        let word = word.get(..max_len.min(word.len())).unwrap_or(word);
         String::from_utf8_lossy(word).replace(['\r', '\n'], " ")
     };
     let (name, rest) = words.split_first().map_or((&b""[..], &words[..0]), |(n, r)| (&n[..], r));
     let mut arguments = String::new();
     for word in rest {
-        if arguments.len() >= SHOWN_MAX {
+        if arguments.len() >= QUOTED_LEN_MAX {
             break;
         }
-        let left = SHOWN_MAX.saturating_sub(arguments.len());
-        arguments.push_str(&format!("'{}' ", shown(word, left)));
+        let remaining = QUOTED_LEN_MAX.saturating_sub(arguments.len());
+        arguments.push_str(&format!("'{}' ", excerpt(word, remaining)));
     }
     format!(
         "ERR unknown command '{}', with args beginning with: {arguments}",
-        shown(name, SHOWN_MAX)
+        excerpt(name, QUOTED_LEN_MAX)
     )
 }

@@ -255,7 +255,7 @@ impl<'de> Deserialize<'de> for Reply {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
         let tokens = Vec::<Token>::deserialize(input)?;
         let mut tokens = tokens.into_iter();
-        let reply = gather(&mut tokens, DEPTH_MAX).map_err(de::Error::custom)?;
+        let reply = unflatten(&mut tokens, DEPTH_MAX).map_err(de::Error::custom)?;
         match tokens.next() {
             None => Ok(reply),
             Some(_) => Err(de::Error::custom("tokens left over behind a reply")),
@@ -293,11 +293,11 @@ fn flatten(reply: &Reply, tokens: &mut Vec<Token>) {
     }
 }
 
-fn gather(tokens: &mut std::vec::IntoIter<Token>, depth: usize) -> Result<Reply, &'static str> {
+fn unflatten(tokens: &mut std::vec::IntoIter<Token>, depth: usize) -> Result<Reply, &'static str> {
     let token = tokens.next().ok_or("a reply ends in the middle")?;
     let mut items = |count: u32| -> Result<Vec<Reply>, &'static str> {
         let depth = depth.checked_sub(1).ok_or("a reply nests too deep")?;
-        (0..count).map(|_| gather(tokens, depth)).collect()
+        (0..count).map(|_| unflatten(tokens, depth)).collect()
     };
     Ok(match token {
         Token::Ok => Reply::Ok,

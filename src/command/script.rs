@@ -211,12 +211,12 @@ impl Write {
 
 /// A command that a script called. It is about no script: a decoder would else go as deep as a message likes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(from = "Plain")]
+#[serde(from = "Callable")]
 pub struct Written(pub Command);
 
 /// The commands that a script can call, with the numbers that they have in [`Command`].
 #[derive(Deserialize)]
-enum Plain {
+enum Callable {
     String(StringCommand),
     Counter(CounterCommand),
     Key(KeyCommand),
@@ -241,25 +241,27 @@ enum Plain {
 #[derive(Deserialize)]
 enum Never {}
 
-impl From<Plain> for Written {
-    fn from(plain: Plain) -> Self {
-        Self(match plain {
-            Plain::String(command) => Command::String(command),
-            Plain::Counter(command) => Command::Counter(command),
-            Plain::Key(command) => Command::Key(command),
-            Plain::Expire(command) => Command::Expire(command),
-            Plain::Database(command) => Command::Database(command),
-            Plain::Inspect(command) => Command::Inspect(command),
-            Plain::Set(command) => Command::Set(command),
-            Plain::Hash(command) => Command::Hash(command),
-            Plain::List(command) => Command::List(command),
-            Plain::Bound(command) => Command::Bound(command),
-            Plain::SortedSet(command) => Command::SortedSet(command),
-            Plain::Script(never) | Plain::Bridge(never) | Plain::Cluster(never) => match never {},
-            Plain::Publish(command) => Command::Publish(command),
-            Plain::Bits(command) => Command::Bits(command),
-            Plain::Sort(command) => Command::Sort(command),
-            Plain::Stream(command) => Command::Stream(command),
+impl From<Callable> for Written {
+    fn from(callable: Callable) -> Self {
+        Self(match callable {
+            Callable::String(command) => Command::String(command),
+            Callable::Counter(command) => Command::Counter(command),
+            Callable::Key(command) => Command::Key(command),
+            Callable::Expire(command) => Command::Expire(command),
+            Callable::Database(command) => Command::Database(command),
+            Callable::Inspect(command) => Command::Inspect(command),
+            Callable::Set(command) => Command::Set(command),
+            Callable::Hash(command) => Command::Hash(command),
+            Callable::List(command) => Command::List(command),
+            Callable::Bound(command) => Command::Bound(command),
+            Callable::SortedSet(command) => Command::SortedSet(command),
+            Callable::Script(never) | Callable::Bridge(never) | Callable::Cluster(never) => {
+                match never {}
+            }
+            Callable::Publish(command) => Command::Publish(command),
+            Callable::Bits(command) => Command::Bits(command),
+            Callable::Sort(command) => Command::Sort(command),
+            Callable::Stream(command) => Command::Stream(command),
         })
     }
 }
@@ -314,32 +316,33 @@ const CONTAINER: Spec = Spec {
     summary: "Keeps Lua scripts and tells of them.",
     parse: None,
 };
-pub(super) const RUNS: &str = "noscript stale skip_monitor no_mandatory_keys movablekeys";
-pub(super) const READS: &str = "readonly noscript stale skip_monitor no_mandatory_keys movablekeys";
+pub(super) const RUN_FLAGS: &str = "noscript stale skip_monitor no_mandatory_keys movablekeys";
+pub(super) const RO_FLAGS: &str =
+    "readonly noscript stale skip_monitor no_mandatory_keys movablekeys";
 
 pub(super) const SPECS: &[Spec] = &[
     CONTAINER,
-    ROWS.keyed("eval", -3, RUNS, (0, 0, 0), "Runs a Lua script.", run),
-    ROWS.keyed("evalsha", -3, RUNS, (0, 0, 0), "Runs a Lua script by its name.", run),
-    ROWS.keyed("eval_ro", -3, READS, (0, 0, 0), "Runs a Lua script that only reads.", run),
-    ROWS.keyed("evalsha_ro", -3, READS, (0, 0, 0), "The same by its name.", run),
+    ROWS.keyed("eval", -3, RUN_FLAGS, (0, 0, 0), "Runs a Lua script.", run),
+    ROWS.keyed("evalsha", -3, RUN_FLAGS, (0, 0, 0), "Runs a Lua script by its name.", run),
+    ROWS.keyed("eval_ro", -3, RO_FLAGS, (0, 0, 0), "Runs a Lua script that only reads.", run),
+    ROWS.keyed("evalsha_ro", -3, RO_FLAGS, (0, 0, 0), "The same by its name.", run),
     ROWS.keyed("script|load", 3, "noscript stale", (0, 0, 0), "Keeps a Lua script.", load),
     ROWS.keyed("script|exists", -3, "noscript", (0, 0, 0), "Tells which are kept.", exists),
     ROWS.keyed("script|flush", -2, "noscript", (0, 0, 0), "Forgets all Lua scripts.", flush),
 ];
 
 fn run(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let is_named = arguments.name().starts_with("evalsha");
+    let is_sha = arguments.name().starts_with("evalsha");
     let script = arguments.take()?;
-    let (name, body) = match is_named {
+    let (name, body) = match is_sha {
         true => (ScriptName::parse(&script).ok_or_else(no_script)?, None),
         false => (ScriptName::of(&script), Some(script)),
     };
-    run_of(name, body, arguments)
+    parse_run(name, body, arguments)
 }
 
 /// Reads the keys and arguments of a script or a function.
-pub(super) fn run_of(
+pub(super) fn parse_run(
     name: ScriptName,
     body: Option<Bytes>,
     arguments: &mut Arguments<'_>,
@@ -352,8 +355,8 @@ pub(super) fn run_of(
     if count > rest.len() {
         return Err(Error::text("ERR Number of keys can't be greater than number of args"));
     }
-    let behind = rest.split_off(count);
-    let (keys, arguments, bindings) = (rest, behind, Vec::new());
+    let argv = rest.split_off(count);
+    let (keys, arguments, bindings) = (rest, argv, Vec::new());
     let run = Run { name, body, keys, arguments, is_read_only, bindings };
     Ok(Command::Script(ScriptCommand::Run(Box::new(run))))
 }
@@ -368,8 +371,8 @@ fn exists(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 fn flush(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let is_known = arguments.is_empty() || arguments.keyword("sync") || arguments.keyword("async");
-    if !is_known || !arguments.is_empty() {
+    let is_valid = arguments.is_empty() || arguments.keyword("sync") || arguments.keyword("async");
+    if !is_valid || !arguments.is_empty() {
         return Err(Error::text("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
     }
     Ok(Command::Script(ScriptCommand::Flush))
@@ -390,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_script_wrote_holds_no_other_script() {
+    fn script_writes_cannot_nest_scripts() {
         let written = |command| codec::encode(&Written(command));
         for line in
             ["incr n", "setbit k 1 1", "sort k store d", "xadd s * f v", "hsetex h fields 1 f v"]

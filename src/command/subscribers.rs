@@ -1,7 +1,7 @@
 //! What a script asks by `PUBSUB`, and how the answers reach the leader.
 //!
 //! Subscriptions are not replicated, and the leader must not wait for other nodes while it runs a
-//! script. So the caller's node asks them: see `node/asking.rs` and `keyspace/lua/asking.rs`.
+//! script. So the caller's node asks them: see `node/script_pubsub.rs` and `keyspace/lua/script_pubsub.rs`.
 //! Invariant: a request that lacks an answer has no effect.
 //!
 //! ```text
@@ -72,7 +72,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_word_is_found_wherever_it_stands(text in "(pub|PUB|sub|Sub|b|x){0,6}") {
+        fn pubsub_is_found_at_any_offset(text in "(pub|PUB|sub|Sub|b|x){0,6}") {
             let expected = text.to_lowercase().contains("pubsub");
             prop_assert_eq!(super::is_mentioned(text.as_bytes()), expected);
         }

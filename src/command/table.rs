@@ -76,7 +76,7 @@ impl Spec {
     /// Tells whether `flag` is among the flags.
     #[must_use]
     pub fn has(&self, flag: &str) -> bool {
-        self.flags.split(' ').any(|have| have == flag)
+        self.flags.split(' ').any(|candidate| candidate == flag)
     }
 
     /// Tells whether a request of `words` words, name included, is the right length.
@@ -166,12 +166,12 @@ pub fn resolve(words: &[Bytes]) -> Result<&'static Spec, Error> {
     let name = words.first().filter(|name| !name.contains(&b'|')).ok_or_else(unknown)?;
     let (mut spec, is_container) = find_row(name).ok_or_else(unknown)?;
     if is_container && let Some(second) = words.get(1) {
-        let whole = [name, &b"|"[..], second].concat();
-        spec = find(&whole).ok_or_else(|| {
-            let shown = second.get(..second.len().min(128)).unwrap_or_default();
-            let shown = String::from_utf8_lossy(shown).replace(['\r', '\n'], " ");
+        let full_name = [name, &b"|"[..], second].concat();
+        spec = find(&full_name).ok_or_else(|| {
+            let excerpt = second.get(..second.len().min(128)).unwrap_or_default();
+            let excerpt = String::from_utf8_lossy(excerpt).replace(['\r', '\n'], " ");
             let name = spec.name.to_ascii_uppercase();
-            Error::Text(format!("ERR unknown subcommand '{shown}'. Try {name} HELP.").into())
+            Error::Text(format!("ERR unknown subcommand '{excerpt}'. Try {name} HELP.").into())
         })?;
     }
     if !spec.accepts(words.len()) {
@@ -203,13 +203,13 @@ pub fn all() -> impl Iterator<Item = &'static Spec> {
 
 /// The subcommands of a container in the order of their names; none for any other command.
 pub fn subcommands(container: &str) -> impl Iterator<Item = &'static Spec> + use<'_> {
-    let is_of =
+    let is_child =
         move |name: &str| name.strip_prefix(container).is_some_and(|rest| rest.starts_with('|'));
-    let behind = rows().range::<str, _>((Bound::Excluded(container), Bound::Unbounded));
-    behind
+    let following = rows().range::<str, _>((Bound::Excluded(container), Bound::Unbounded));
+    following
         .map(|(_, (spec, _))| *spec)
         .take_while(move |spec| spec.name.starts_with(container))
-        .filter(move |spec| is_of(spec.name))
+        .filter(move |spec| is_child(spec.name))
 }
 
 /// The keys in a request, in their order, as `COMMAND GETKEYS` gives them; none if it is no valid request.
@@ -218,7 +218,7 @@ pub fn keys_of(words: &[Bytes]) -> Vec<Bytes> {
     let Ok(spec) = resolve(words) else {
         return Vec::new();
     };
-    let place = |place: i8| usize::try_from(place).unwrap_or(0);
+    let index = |index: i8| usize::try_from(index).unwrap_or(0);
     let (first, last, step) = spec.keys;
     if spec.group == "stream" && spec.has("movablekeys") {
         return stream_keys(words);
@@ -234,25 +234,25 @@ pub fn keys_of(words: &[Bytes]) -> Vec<Bytes> {
     }
     if spec.has("movablekeys") {
         // The time-out of a blocking command, a script, or a destination stands before the number.
-        let is_behind = spec.has("blocking") || spec.group == "scripting";
-        let number = 1 + place(last) + usize::from(is_behind);
-        let count = words.get(number).and_then(|count| parse_integer(count));
+        let has_leading_arg = spec.has("blocking") || spec.group == "scripting";
+        let numkeys_at = 1 + index(last) + usize::from(has_leading_arg);
+        let count = words.get(numkeys_at).and_then(|count| parse_integer(count));
         let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
-        let sources = words.get(number + 1..).and_then(|rest| rest.get(..count));
+        let sources = words.get(numkeys_at + 1..).and_then(|rest| rest.get(..count));
         let Some(sources) = sources.filter(|_| count > 0) else {
             return Vec::new();
         };
-        return words.iter().skip(1).take(place(last)).chain(sources).cloned().collect();
+        return words.iter().skip(1).take(index(last)).chain(sources).cloned().collect();
     }
     if first == 0 {
         return Vec::new();
     }
-    let behind = match last < 0 {
+    let end = match last < 0 {
         true => words.len().saturating_sub(usize::from(last.unsigned_abs()) - 1),
-        false => place(last) + 1,
+        false => index(last) + 1,
     };
-    let keys = words.iter().take(behind).skip(place(first));
-    keys.step_by(place(step).max(1)).cloned().collect()
+    let keys = words.iter().take(end).skip(index(first));
+    keys.step_by(index(step).max(1)).cloned().collect()
 }
 
 /// The keys of `XREAD` and `XREADGROUP`: they stand behind `STREAMS`, and as many IDs behind them.
@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_stands_once_and_in_lower_case() {
+    fn names_are_unique_and_lowercase() {
         let all = GROUPS.concat();
         assert_eq!(all.len(), rows().len());
         for spec in all {
@@ -316,8 +316,8 @@ mod tests {
             ("pzync masters", "ERR unknown command 'pzync', with args beginning with: 'masters' "),
             ("", "ERR unknown command '', with args beginning with: "),
         ] {
-            let found = resolve(&words(request)).map(|spec| spec.name.to_owned());
-            assert_eq!(found.unwrap_or_else(|e| e.to_string()), expected, "{request}");
+            let resolved = resolve(&words(request)).map(|spec| spec.name.to_owned());
+            assert_eq!(resolved.unwrap_or_else(|e| e.to_string()), expected, "{request}");
         }
         assert!(all().all(|spec| !spec.name.contains('|')));
         assert_eq!(

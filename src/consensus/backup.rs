@@ -27,7 +27,7 @@ use crate::storage::{self, BackupFile, Encoder};
 use crate::time::{Timestamp, UnixOffset};
 
 /// How many chunks wait for the receiver.
-const CHUNKS_AHEAD: usize = 2;
+const BUFFERED_CHUNKS: usize = 2;
 
 /// Why a file is no backup. Give up on it.
 #[derive(Debug, thiserror::Error)]
@@ -95,9 +95,9 @@ impl Backup {
     /// # Errors
     /// When it is no backup, damaged, cut short, or of another version.
     pub fn read(path: &Path, limits: Limits) -> Result<Self, BackupError> {
-        let mut foreign = storage::open_foreign(path)?;
-        if foreign.fill_buf().is_ok_and(rdb::is_file) {
-            return Self::read_redis(path, foreign, limits);
+        let mut file = storage::open_foreign(path)?;
+        if file.fill_buf().is_ok_and(rdb::is_file) {
+            return Self::read_redis(path, file, limits);
         }
         let mut backup = Self::read_with_sessions(path, limits)?;
         backup.keyspace.end_all_sessions();
@@ -107,13 +107,13 @@ impl Backup {
     /// Reads a backup as it was taken.
     pub(crate) fn read_with_sessions(path: &Path, limits: Limits) -> Result<Self, BackupError> {
         let place = || path.display().to_string();
-        let mut pieces = BackupFile::open(path)?;
-        let head = pieces.next().transpose()?.unwrap_or_default();
+        let mut chunks = BackupFile::open(path)?;
+        let head = chunks.next().transpose()?.unwrap_or_default();
         let meta: SnapshotMeta =
             codec::decode(&head).map_err(|_| BackupError::Head { place: place() })?;
         let content = |source| BackupError::Content { place: place(), source };
         let mut restore = Restore::new(limits);
-        for chunk in pieces {
+        for chunk in chunks {
             restore.feed(&chunk?).map_err(content)?;
         }
         let keyspace = restore.finish().map_err(content)?;
@@ -151,7 +151,7 @@ impl Backup {
     }
 
     /// Gives the bytes of its file, piece by piece.
-    pub(crate) fn pieces(&self) -> mpsc::Receiver<Bytes> {
+    pub(crate) fn to_chunks(&self) -> mpsc::Receiver<Bytes> {
         let last_log_id = Some(foreign_id(NodeId::from_random(0), self.index));
         encode(SnapshotMeta { last_log_id, ..SnapshotMeta::default() }, self.keyspace.snapshot())
     }
@@ -219,7 +219,7 @@ impl Consensus {
     pub async fn backup_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.confirm_read().await?;
         let mut keyspace = self.shared.replica.state.with(Keyspace::fork);
-        let (outbox, pieces) = mpsc::channel(CHUNKS_AHEAD);
+        let (outbox, chunks) = mpsc::channel(BUFFERED_CHUNKS);
         let _writing = tokio::task::spawn_blocking(move || {
             keyspace.end_all_sessions();
             let snapshot = keyspace.snapshot();
@@ -227,13 +227,13 @@ impl Consensus {
             // A receiver that has gone does not need the rest.
             let _all = snapshot.redis_file().try_for_each(|piece| outbox.blocking_send(piece));
         });
-        Ok(pieces)
+        Ok(chunks)
     }
 
     /// Tells whether others have taken over from this node, which leaves.
     #[must_use]
     pub fn is_relieved(&self) -> bool {
-        self.shared.voters.is_let_go()
+        self.shared.voters.is_leave_confirmed()
     }
 
     /// Gives what this node has when it has stopped, in the same form: each write that was ever acknowledged, if it was the last
@@ -250,16 +250,19 @@ impl Consensus {
 
     /// The same, whether or not another node has taken over.
     pub(crate) async fn state_at_stop(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
-        self.shared.finish().await?;
-        Ok(self.pieces(|_, _| {}))
+        self.shared.drain_log().await?;
+        Ok(self.encode_state(|_, _| {}))
     }
 
     /// Encodes the state of this node as it is, in the same form. `meanwhile` is called with the applied index and the feature
     /// level, while no entry can be applied.
-    pub(crate) fn pieces(&self, meanwhile: impl FnOnce(u64, Level)) -> mpsc::Receiver<Bytes> {
+    pub(crate) fn encode_state(
+        &self,
+        under_lock: impl FnOnce(u64, Level),
+    ) -> mpsc::Receiver<Bytes> {
         let state = &self.shared.replica.state;
         let snapshot = state.with(|keyspace| {
-            meanwhile(state.applied_index(), keyspace.level());
+            under_lock(state.applied_index(), keyspace.level());
             keyspace.snapshot()
         });
         // In this order, so that the position is not behind what is in the snapshot.
@@ -267,20 +270,20 @@ impl Consensus {
     }
 
     /// Looks at the state as this node has applied it.
-    pub(crate) fn with_state<R>(&self, look: impl FnOnce(&Keyspace) -> R) -> R {
-        self.shared.replica.state.with(look)
+    pub(crate) fn with_state<R>(&self, read: impl FnOnce(&Keyspace) -> R) -> R {
+        self.shared.replica.state.with(read)
     }
 
     /// Has `recorder` told of each change of the state from now on. The first one stays.
-    pub(crate) fn record_by(&self, recorder: &Arc<dyn Recorder>) {
+    pub(crate) fn set_recorder(&self, recorder: &Arc<dyn Recorder>) {
         let state = &self.shared.replica.state;
         state.recorder.get_or_init(|| Arc::clone(recorder));
         state.record_position(&**recorder);
     }
 
     /// Returns the history whose entries this node applies.
-    pub(crate) fn histories(&self) -> watch::Receiver<History> {
-        self.shared.replica.links.histories()
+    pub(crate) fn watch_history(&self) -> watch::Receiver<History> {
+        self.shared.replica.links.watch_history()
     }
 
     /// Returns a copy on this machine that is ahead of this node's log.
@@ -293,7 +296,8 @@ impl Consensus {
     pub(crate) fn record_unapplied(&self) {
         let replica = &self.shared.replica;
         replica.engines.gate.lock().close();
-        let (Some(recorder), Some(own)) = (replica.state.recorder.get(), self.shared.own_record())
+        let (Some(recorder), Some(record)) =
+            (replica.state.recorder.get(), self.shared.log_record())
         else {
             return;
         };
@@ -301,10 +305,10 @@ impl Consensus {
         for entry in replica.log.read(first, u64::MAX, usize::MAX).iter().flat_map(|it| &it.entries)
         {
             if let openraft::EntryPayload::Normal(proposal) = &entry.payload {
-                recorder.applied(entry.log_id.index, &proposal.0);
+                recorder.record_entry(entry.log_id.index, &proposal.0);
             }
         }
-        recorder.moved(own.position);
+        recorder.record_position(record.position);
     }
 
     /// The lock of this node, for tests that kill it within their own process.
@@ -329,7 +333,7 @@ impl Consensus {
 
 /// Makes the bytes of a backup on a thread of its own.
 fn encode(meta: SnapshotMeta, snapshot: Snapshot) -> mpsc::Receiver<Bytes> {
-    let (outbox, pieces) = mpsc::channel(CHUNKS_AHEAD);
+    let (outbox, chunks) = mpsc::channel(BUFFERED_CHUNKS);
     let _writing = tokio::task::spawn_blocking(move || {
         let (mut encoder, begin) = Encoder::begin(&codec::encode(&meta));
         let mut sent = outbox.blocking_send(begin);
@@ -342,5 +346,5 @@ fn encode(meta: SnapshotMeta, snapshot: Snapshot) -> mpsc::Receiver<Bytes> {
         // A receiver that has gone does not need the end.
         let _gone = outbox.blocking_send(encoder.end());
     });
-    pieces
+    chunks
 }

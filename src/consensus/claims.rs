@@ -15,9 +15,9 @@ impl Consensus {
     /// Looks at the claims and the sessions, as far as this node has applied the log.
     pub(crate) fn with_claims<R>(
         &self,
-        look: impl FnOnce(&Claims, &BTreeMap<SessionId, Session>) -> R,
+        read: impl FnOnce(&Claims, &BTreeMap<SessionId, Session>) -> R,
     ) -> R {
-        self.shared.replica.state.with(|keyspace| look(keyspace.claims(), keyspace.sessions()))
+        self.shared.replica.state.with(|keyspace| read(keyspace.claims(), keyspace.sessions()))
     }
 
     /// Changes when a name becomes vacant.

@@ -36,7 +36,7 @@ impl Default for Timing {
 }
 
 impl Timing {
-    pub(crate) const fn of(settings: &Settings) -> Self {
+    pub(crate) const fn from_settings(settings: &Settings) -> Self {
         Self {
             heartbeat: settings.duration(Setting::HeartbeatInterval),
             election_min: settings.duration(Setting::ElectionTimeoutMin),
@@ -46,8 +46,8 @@ impl Timing {
     }
 
     /// The same times, or longer ones where the voters are `round_trip` apart. The engine waits for an answer for one heartbeat only.
-    pub(crate) fn over(self, round_trip: Duration) -> Self {
-        let heartbeat = heartbeat_over(round_trip);
+    pub(crate) fn for_round_trip(self, round_trip: Duration) -> Self {
+        let heartbeat = min_heartbeat(round_trip);
         if heartbeat <= self.heartbeat {
             return self;
         }
@@ -58,13 +58,13 @@ impl Timing {
     }
 
     /// Tells whether an engine that was started with these times has those of `other`.
-    pub(crate) fn is_for_engine(&self, other: &Self) -> bool {
+    pub(crate) fn same_for_engine(&self, other: &Self) -> bool {
         *other == Self { session_timeout: other.session_timeout, ..*self }
     }
 }
 
 /// The shortest heartbeat that works over a round trip. It has few values, because each change starts the engine again.
-pub(super) fn heartbeat_over(round_trip: Duration) -> Duration {
+pub(super) fn min_heartbeat(round_trip: Duration) -> Duration {
     const MILLIS: [u64; 6] = [100, 150, 200, 300, 450, 700];
     if round_trip <= Duration::from_millis(35) {
         return Duration::ZERO;
@@ -98,7 +98,7 @@ pub struct Voting {
 }
 
 impl Voting {
-    pub(crate) fn of(settings: &Settings) -> Self {
+    pub(crate) fn from_settings(settings: &Settings) -> Self {
         let replace_after = settings.duration(Setting::VoterReplaceAfter);
         Self { target: settings.count(Setting::VotersTarget), replace_after }
     }

@@ -29,34 +29,34 @@ impl Consensus {
     }
 
     /// Why this node cannot apply the log, if it cannot.
-    pub(crate) fn stuck(&self) -> Option<String> {
-        self.shared.replica.stuck()
+    pub(crate) fn stuck_reason(&self) -> Option<String> {
+        self.shared.replica.stuck_reason()
     }
 }
 
 /// Passes changes on. Runs until the node is dropped.
 pub(super) async fn run(shared: Arc<Replica>) {
     let mut levels = shared.state.level.subscribe();
-    let mut changes = shared.state.followed.subscribe();
-    let (mut level, mut settings) = (shared.state.level(), shared.own.configured);
+    let mut changes = shared.state.settings.subscribe();
+    let (mut level, mut settings) = (shared.state.level(), shared.local.configured);
     loop {
-        shared.tell_terms();
-        let now = (*levels.borrow_and_update(), changes.borrow_and_update().in_effect);
-        if now.0 != level {
-            tracing::info!(from = %level, to = %now.0, "the feature level has changed");
+        shared.publish_settings();
+        let current = (*levels.borrow_and_update(), changes.borrow_and_update().in_effect);
+        if current.0 != level {
+            tracing::info!(from = %level, to = %current.0, "the feature level has changed");
         }
-        for setting in settings.differences(now.1) {
-            let (key, value) = (setting.key(), now.1.show(setting));
-            if now.1.get(setting) == shared.own.configured.get(setting) {
+        for setting in settings.differences(current.1) {
+            let (key, value) = (setting.key(), current.1.show(setting));
+            if current.1.get(setting) == shared.local.configured.get(setting) {
                 tracing::info!("{key} is {value} now, as in this node's configuration");
             } else {
-                let own = shared.own.configured.show(setting);
+                let local = shared.local.configured.show(setting);
                 tracing::warn!(
-                    "{key} is {value} in the cluster and {own} in this node's configuration; following the cluster until all nodes have one new value"
+                    "{key} is {value} in the cluster and {local} in this node's configuration; following the cluster until all nodes have one new value"
                 );
             }
         }
-        (level, settings) = now;
+        (level, settings) = current;
         // The senders live as long as the state.
         let _changed = tokio::select! {
             changed = levels.changed() => changed,

@@ -12,8 +12,8 @@ use super::survival::decision::{Verdict, Wait};
 use super::survival::probe::{self as probes, Report};
 use super::survival::{census, formation, resume};
 use super::{
-    Backup, Brought, Candidate, Consensus, Error, History, Origin, Record, Surroundings, Traits,
-    newest,
+    Backup, Candidate, Consensus, DiscoveryState, DivergedState, Error, History, NodeTraits,
+    Origin, Record, newest,
 };
 use crate::codec;
 use crate::host::Evidence;
@@ -22,9 +22,9 @@ use crate::transport::{Class, Peer, Purpose, Transport};
 
 impl Consensus {
     /// Notes what the nodes tell about themselves, this one too.
-    pub(crate) fn set_traits(&self, told: BTreeMap<NodeId, Traits>) {
+    pub(crate) fn set_traits(&self, traits: BTreeMap<NodeId, NodeTraits>) {
         let members = self.shared.requests.members();
-        self.shared.replica.links.peers.learn(told, |node| members.contains_key(&node));
+        self.shared.replica.links.peers.update_traits(traits, |node| members.contains_key(&node));
     }
 
     /// The round trip within which this node reaches half of the nodes with a session.
@@ -36,12 +36,12 @@ impl Consensus {
         all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
-    pub(crate) fn set_surroundings(&self, surroundings: Surroundings) {
-        *self.shared.census.surroundings.lock() = surroundings;
+    pub(crate) fn set_surroundings(&self, discovery: DiscoveryState) {
+        *self.shared.census.discovery.lock() = discovery;
     }
 
     /// Returns the highest index that this node or its machine remembers, or zero.
-    pub(crate) fn remembered(&self) -> u64 {
+    pub(crate) fn remembered_index(&self) -> u64 {
         let records = self.shared.machine_records();
         let index = records.iter().map(|it| it.position.index.max(1)).max();
         index.unwrap_or(self.is_between_clusters().into())
@@ -53,13 +53,17 @@ impl Consensus {
     }
 
     /// Bootstraps an empty cluster, if all `others` promise.
-    pub(crate) async fn found(&self, others: &[Candidate], origin: Origin) -> Result<(), Error> {
-        formation::found(&self.shared, others, origin).await
+    pub(crate) async fn bootstrap(
+        &self,
+        others: &[Candidate],
+        origin: Origin,
+    ) -> Result<(), Error> {
+        formation::bootstrap(&self.shared, others, origin).await
     }
 
     /// Begins a cluster with a backup, in place of all copies in the fleet.
     pub(crate) async fn restore(&self, backup: Backup, others: &[Candidate]) -> Result<(), Error> {
-        let view = census::take(&self.shared, others).await;
+        let view = census::gather(&self.shared, others).await;
         if let Some((_, leader)) = view.others.iter().find_map(|it| it.report.leader.as_ref()) {
             let address = leader.address;
             return Err(Error::Fatal(format!(
@@ -108,21 +112,21 @@ impl Consensus {
     }
 
     /// Describes what a node without a cluster waits for.
-    pub(crate) fn awaited(&self) -> Option<String> {
+    pub(crate) fn wait_reason(&self) -> Option<String> {
         let wait = self.shared.census.wait().filter(|_| !self.shared.replica.is_member());
-        wait.map(|wait| wait.to_string()).or_else(|| self.outranked())
+        wait.map(|wait| wait.to_string()).or_else(|| self.outranked_reason())
     }
 
     /// Describes why this node's cluster is not the fleet's, although it has a leader.
-    pub(super) fn outranked(&self) -> Option<String> {
+    pub(super) fn outranked_reason(&self) -> Option<String> {
         let wait = self.shared.census.wait().filter(|it| matches!(it, Wait::Outranked(_)));
         wait.map(|wait| wait.to_string())
     }
 
     /// Reads a stored copy, and queues it for a merge into this node's cluster.
-    pub(crate) async fn bring(&self, copy: &Record) -> Result<(), Error> {
+    pub(crate) async fn queue_merge(&self, copy: &Record) -> Result<(), Error> {
         let keyspace = resume::load(&self.shared, copy).await?;
-        self.shared.splits.bring(copy, keyspace, &self.history());
+        self.shared.splits.queue_merge(copy, keyspace, &self.history());
         Ok(())
     }
 
@@ -144,18 +148,18 @@ impl Consensus {
     }
 
     /// Tells whether this node has a leader that a quorum follows.
-    pub(crate) fn is_led(&self) -> bool {
+    pub(crate) fn has_leader(&self) -> bool {
         self.shared.has_leader()
     }
 
     /// The index of the last entry that this node has applied.
-    pub(crate) fn applied(&self) -> u64 {
+    pub(crate) fn applied_index(&self) -> u64 {
         self.shared.replica.state.applied_index()
     }
 
     /// Takes the state that this node has brought from a cluster that has yielded.
-    pub(crate) fn take_brought(&self) -> Option<Brought> {
-        self.shared.splits.take_brought()
+    pub(crate) fn take_diverged(&self) -> Option<DivergedState> {
+        self.shared.splits.take_diverged()
     }
 
     /// Says for people which other clusters have stood beside this one for long.
@@ -174,5 +178,7 @@ pub(crate) async fn probe(
     let purpose =
         Purpose { class: Class::Control, group: GroupId(0), formation: FormationId::NONE };
     let call = codec::encode(&Call::Probe { about: Vec::new(), call_back: Some(call_back) });
-    probes::read(codec::decode(&transport.call(peer, purpose, call, deadline).await.ok()?).ok()?)
+    probes::parse_report(
+        codec::decode(&transport.call(peer, purpose, call, deadline).await.ok()?).ok()?,
+    )
 }

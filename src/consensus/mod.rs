@@ -10,16 +10,16 @@
 //!   confirm ─► reads ─► read index at the leader ─► applied here ─► caller reads state
 //! ```
 
-mod answers;
-mod asking;
 mod backup;
 mod cache;
+mod calls;
 mod claims;
 mod config;
 mod error;
 mod features;
 mod fleet;
-mod hiding;
+mod hide_bound;
+mod local_reads;
 mod observers;
 mod replica;
 mod requests;
@@ -57,27 +57,27 @@ use self::replica::engine::Engines;
 pub(crate) use self::replica::history::{History, Origin};
 use self::replica::lease::Lease;
 use self::replica::links::Links;
-pub(crate) use self::replica::peers::{Traits, settled};
+pub(crate) use self::replica::peers::{NodeTraits, with_hysteresis};
 pub(crate) use self::replica::record::{Kind, Position, Record, newest};
 pub(crate) use self::replica::recorder::Recorder;
 use self::replica::restart::{PROMISE_MAX, VoteGate};
-use self::replica::settings::Followed;
-pub(crate) use self::replica::settings::{Conduct, Own, as_compared};
+use self::replica::settings::AdoptedSettings;
+pub(crate) use self::replica::settings::{FleetPolicy, LocalSettings, handshake_settings};
 use self::replica::shared::Replica;
 use self::replica::state::State;
 pub(crate) use self::replica::state::{KnownUsers, Vacancies};
 pub use self::replica::state::{SessionPeer, SessionPeers};
 pub use self::replica::store::Store;
-use self::replica::unreadable::Unreadable;
+use self::replica::unreadable::DecodeFailure;
 pub use self::replica::witness;
 use self::replica::yield_promise::YieldPromise;
-use self::requests::ahead::Order;
-pub use self::requests::ahead::Settings as ScriptSettings;
 use self::requests::features::Features;
 use self::requests::index_queue::IndexQueue;
-use self::requests::reads::Reading;
+use self::requests::reads::PendingRead;
 use self::requests::session_clocks::SessionClocks;
 use self::requests::shared::Requests;
+use self::requests::speculative::Sequencer;
+pub use self::requests::speculative::Settings as ScriptSettings;
 use self::session::batch::Submission;
 pub use self::session::clients::{BOUND_MAX, Client, Clients};
 use self::session::notices;
@@ -85,24 +85,24 @@ pub use self::session::notices::Notice;
 /// The earlier name of [`Announcement`].
 pub use self::session::notifications::Announcement as Told;
 pub use self::session::notifications::{Announcement, Notifications};
-use self::session::pending::Pending;
+use self::session::pending::PendingWrites;
 pub use self::session::progress::Progress;
 pub use self::session::readers::StreamWait;
 pub use self::session::receipts::Receipt;
 #[cfg(test)]
 pub(crate) use self::session::receipts::Receipts;
-pub(crate) use self::session::tracking::{Inbox, Invalid, Tracker, Trackers};
+pub(crate) use self::session::tracking::{Inbox, Invalidations, Tracker, Trackers};
 pub use self::status::{Role, Status};
-pub(crate) use self::survival::census::Surroundings;
+pub(crate) use self::survival::census::DiscoveryState;
 pub use self::survival::formation::{Candidate, Expect};
-pub use self::survival::recover::{Recovered, Refusal};
+pub use self::survival::manual_recovery::{Recovered, Refusal};
 use self::survival::shared::Survival;
-pub(crate) use self::survival::split::Brought;
-use self::survival::{formation, recover, split};
+pub(crate) use self::survival::split::DivergedState;
+use self::survival::{formation, manual_recovery, split};
 use self::tasks::Inboxes;
 use self::voters::leave;
-pub use self::voters::memory::LastDecision;
 use self::voters::shared::Voters;
+pub use self::voters::tracker::LastDecision;
 use crate::command::Level;
 use crate::command::cluster::Capacity;
 use crate::host::Host;
@@ -148,7 +148,7 @@ pub struct Parts {
 pub struct Consensus {
     shared: Arc<Survival>,
     submissions: mpsc::Sender<Submission>,
-    readings: mpsc::Sender<Reading>,
+    reads: mpsc::Sender<PendingRead>,
     /// End with the last clone, or when consensus is stopped.
     tasks: Arc<Mutex<JoinSet<()>>>,
     /// The first task that has ended; none should while the node lives.
@@ -162,31 +162,35 @@ impl std::fmt::Debug for Consensus {
     }
 }
 
-impl Own {
+impl LocalSettings {
     /// What the public parts of consensus stand for.
-    fn of(timing: &Timing, voting: &Voting, limits: Limits, submission_max: usize) -> Self {
+    fn from_parts(timing: &Timing, voting: &Voting, limits: Limits, submission_max: usize) -> Self {
         Self {
             configured: config::settings(timing, voting, limits.value_max),
             capacity: Capacity { value_max: submission_max as u64, state_max: u64::MAX },
             budget: Budget::default(),
             supported: Level::NEWEST,
             allowed: Level::NEWEST,
-            wait: LEVEL_WAIT,
-            conduct: Conduct::default(),
+            level_wait: LEVEL_WAIT,
+            policy: FleetPolicy::default(),
         }
     }
 }
 
 /// The settings with which a node starts, and for how long it keeps the promises of the process before it.
-fn resume(log: &replica::log::LogStore, own: &Own) -> (Followed, VoteGate) {
-    let configured = Followed::new(own.configured);
-    match (log.is_used(), log.settings().filter(Followed::is_valid)) {
+fn restore_settings(
+    log: &replica::log::LogStore,
+    local: &LocalSettings,
+) -> (AdoptedSettings, VoteGate) {
+    let configured = AdoptedSettings::new(local.configured);
+    match (log.is_used(), log.settings().filter(AdoptedSettings::is_valid)) {
         (false, _) => (configured, VoteGate::new(Duration::ZERO)),
         (true, Some(stored)) => (stored, VoteGate::new(PROMISE_MAX)),
         // Release 0.2.0 promises as much as it is configured to.
-        (true, None) => {
-            (configured, VoteGate::new(Timing::of(&own.configured).election_max.max(PROMISE_MAX)))
-        }
+        (true, None) => (
+            configured,
+            VoteGate::new(Timing::from_settings(&local.configured).election_max.max(PROMISE_MAX)),
+        ),
     }
 }
 
@@ -197,33 +201,38 @@ impl Consensus {
     /// # Errors
     /// [`Error::Fatal`] when the engine refuses the configuration.
     pub async fn start(parts: Parts) -> Result<Self, Error> {
-        let own = Own::of(&parts.timing, &parts.voting, parts.limits, parts.submission_max);
-        Self::start_with(parts, own).await
+        let local = LocalSettings::from_parts(
+            &parts.timing,
+            &parts.voting,
+            parts.limits,
+            parts.submission_max,
+        );
+        Self::start_with(parts, local).await
     }
 
     /// The same with all that a node brings to its cluster, in place of the times, voters and limits in `parts`.
-    pub(crate) async fn start_with(parts: Parts, own: Own) -> Result<Self, Error> {
+    pub(crate) async fn start_with(parts: Parts, local: LocalSettings) -> Result<Self, Error> {
         let Parts { config, store, placement, transport, clock, .. } = parts;
         let Store { node, log, snapshots } = store;
         if let Some(witness) = parts.witness {
             let stored = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
-            log.watch(witness, node, stored);
+            log.attach_witness(witness, node, stored);
         }
         let clients = Clients::default();
         let (outbox, notices) = notices::channel();
-        let pending = Pending::new(node, clients.clone(), parts.submission_max, outbox);
+        let pending = PendingWrites::new(node, clients.clone(), parts.submission_max, outbox);
         let time = ClusterTime::new(clock.clone(), log.last_index());
-        let (followed, gate) = resume(&log, &own);
-        let state = Arc::new(State::new(followed, pending, log.stand(), time));
+        let (followed, gate) = restore_settings(&log, &local);
+        let state = Arc::new(State::new(followed, pending, log.witness(), time));
         let links = Arc::new(Links::new(transport, config.clone(), parts.host, log.clone()));
-        let engines = Engines::new(Timing::of(&followed.in_effect));
+        let engines = Engines::new(Timing::from_settings(&followed.in_effect));
         let raft = engines.start(node, &links, &log, &snapshots, &state).await?;
         let (submissions, queue) = mpsc::channel(config.queue_max.max(1));
-        let (readings, inbox) = mpsc::channel(config.queue_max.max(1));
-        let (read_indexes, askers) = IndexQueue::new();
+        let (reads, inbox) = mpsc::channel(config.queue_max.max(1));
+        let (read_indexes, waiters) = IndexQueue::new();
         let replica = Replica {
             config,
-            own,
+            local,
             node,
             placement,
             clock,
@@ -236,14 +245,14 @@ impl Consensus {
             yield_promise: YieldPromise::default(),
             lease: Lease::default(),
             gate,
-            unreadable: Unreadable::default(),
-            feeding: tokio::sync::RwLock::default(),
+            decode_failure: DecodeFailure::default(),
+            formation_lock: tokio::sync::RwLock::default(),
             rng: Mutex::new(StdRng::from_seed(parts.rng_seed)),
         };
-        replica.tell_terms();
+        replica.publish_settings();
         // Alone, it is the only one that could elect another leader.
         if replica.voters().iter().any(|voter| *voter != node) {
-            replica.gate.hold(replica.raft());
+            replica.gate.delay_elections(replica.raft());
         }
         let replica = Arc::new(replica);
         let requests = Requests {
@@ -252,20 +261,20 @@ impl Consensus {
             session_clocks: SessionClocks::default(),
             clients,
             read_indexes,
-            order: Order::default(),
+            order: Sequencer::default(),
             features: Features::default(),
             evictions: Mutex::default(),
             unreadable_batch: Mutex::default(),
-            renewed: Mutex::new(Instant::now()),
+            last_renewal: Mutex::new(Instant::now()),
             submission_max: parts.submission_max,
         };
         let shared = Arc::new(Survival::new(Arc::new(Voters::new(Arc::new(requests)))));
         let ended = watch::Sender::new(None);
-        let inboxes = Inboxes { submissions: queue, readings: inbox, read_indexes: askers };
+        let inboxes = Inboxes { submissions: queue, reads: inbox, read_indexes: waiters };
         let tasks = tasks::start(&shared, &submissions, inboxes, &ended);
         let tasks = Arc::new(Mutex::new(tasks));
         let notices = Arc::new(Mutex::new(Some(notices)));
-        Ok(Self { shared, submissions, readings, tasks, ended, notices })
+        Ok(Self { shared, submissions, reads, tasks, ended, notices })
     }
 
     /// Serves a stream that a peer has opened for consensus, until it ends.
@@ -290,13 +299,13 @@ impl Consensus {
     /// nodes that `expect` names wait for it. To be called every few hundred milliseconds; a member only
     /// looks whether there is another cluster that it has to go to.
     pub async fn step_towards_cluster(&self, others: &[Candidate], expect: Option<Expect>) {
-        let own = self.shared.replica.links.formation();
-        let arriving = others.iter().filter(|other| other.formation.is_none_or(|its| its == own));
-        let is_wanted = self.level() < self.shared.replica.own.supported;
-        let arriving = arriving.filter(|_| is_wanted).map(|it| (it.node, it.placement.clone()));
+        let current = self.shared.replica.links.formation();
+        let arriving = others.iter().filter(|other| other.formation.is_none_or(|id| id == current));
+        let can_upgrade = self.level() < self.shared.replica.local.supported;
+        let arriving = arriving.filter(|_| can_upgrade).map(|it| (it.node, it.placement.clone()));
         self.shared.requests.features.set_arriving(arriving.collect());
         others.clone_into(&mut self.shared.living.lock());
-        split::meet(&self.shared, others).await;
+        split::track_rivals(&self.shared, others).await;
         formation::step(&self.shared, others, expect).await;
     }
 
@@ -314,7 +323,7 @@ impl Consensus {
 
     /// Says what scripts may use while this node leads.
     pub fn set_script_settings(&self, settings: ScriptSettings) {
-        self.shared.requests.order.set(settings);
+        self.shared.requests.order.set_script_settings(settings);
     }
 
     /// Ends the Lua script that runs at the leader; tells whether one does.
@@ -382,13 +391,13 @@ impl Consensus {
 
     /// Sets the nodes that drain. They vote only while no other node can.
     pub(crate) fn set_draining(&self, nodes: &[NodeId]) {
-        self.shared.voters.memory.set_draining(nodes);
+        self.shared.voters.tracker.set_draining(nodes);
     }
 
     /// Waits until the other processes of this host that take part have ended and neither vote nor have a session, and this node has a
     /// leader: a node that is to be the last one has all that they answered then. Comes back after `most` at the latest.
-    pub async fn outlast(&self, most: Duration) {
-        leave::outlast(&self.shared.voters, most).await;
+    pub async fn outlast(&self, timeout: Duration) {
+        leave::wait_until_last(&self.shared.voters, timeout).await;
     }
 
     /// Leaves the group: hands over if that was not done before, and ends the session. Comes back
@@ -403,7 +412,7 @@ impl Consensus {
     /// # Errors
     /// [`Refusal::Led`] when this node, or one that answers it, has a leader with a quorum.
     pub async fn recover(&self) -> Result<Recovered, Refusal> {
-        recover::recover(&self.shared, true).await
+        manual_recovery::recover(&self.shared, true).await
     }
 
     /// Waits until the engine has failed; gives why. A node whose consensus has failed must stop.
@@ -422,6 +431,6 @@ impl Consensus {
         // it is dead, else they would wait for it for ever.
         let is_alone =
             self.shared.replica.voters().iter().all(|voter| *voter == self.shared.replica.node);
-        self.shared.replica.links.host.release(is_alone || self.shared.voters.is_let_go());
+        self.shared.replica.links.host.release(is_alone || self.shared.voters.is_leave_confirmed());
     }
 }

@@ -17,10 +17,10 @@ use crate::consensus::observers::relay;
 use crate::consensus::replica::raft::Types;
 use crate::consensus::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
 use crate::consensus::requests::features::review;
-use crate::consensus::requests::{propose, read_index, showing};
-use crate::consensus::survival::formation::is_open;
+use crate::consensus::requests::{propose, read_index, reveal};
+use crate::consensus::survival::formation::may_enter;
 use crate::consensus::survival::shared::Survival;
-use crate::consensus::survival::{deaths, recover, reform, resume, split, survey};
+use crate::consensus::survival::{deaths, manual_recovery, reform, resume, split, survey};
 use crate::consensus::users;
 use crate::consensus::voters::leave;
 use crate::ids::FormationId;
@@ -35,11 +35,11 @@ const APPENDS_MAX: usize = 64;
 pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
     let formation = inbound.purpose.formation;
     if inbound.is_calls {
-        let served = serve_calls(inbound, CALLS_MAX, move |_, request| {
+        let serving = serve_calls(inbound, CALLS_MAX, move |_, request| {
             let shared = Arc::clone(&shared);
             async move { answer_bytes(&shared, formation, &request).await }
         });
-        if let Err(error) = served.await {
+        if let Err(error) = serving.await {
             tracing::debug!(%error, "a peer's calls ended");
         }
         return;
@@ -49,15 +49,15 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
         return;
     }
     let class = inbound.purpose.class;
-    let served = async {
-        let _staying = if matches!(class, Class::Append | Class::Snapshot) {
-            let Some(staying) = shared.replica.stay_in(formation).await else { return Ok(()) };
-            Some(staying)
+    let serving = async {
+        let _guard = if matches!(class, Class::Append | Class::Snapshot) {
+            let Some(guard) = shared.replica.pin_formation(formation).await else { return Ok(()) };
+            Some(guard)
         } else {
             None
         };
         match class {
-            Class::Append | Class::Snapshot if !takes_raft(&shared) => Ok(()),
+            Class::Append | Class::Snapshot if !accepts_raft(&shared) => Ok(()),
             Class::Append => serve_append(&shared, inbound).await,
             Class::Snapshot => serve_snapshot(&shared, inbound).await,
             Class::Forward => propose::serve(&shared.requests, inbound).await,
@@ -66,13 +66,13 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
         }
     };
     // What a stream carries belongs to the incarnation that it was opened in.
-    let served = tokio::select! {
-        served = served => served,
-        () = shared.replica.links.left(formation) => Ok(()),
+    let result = tokio::select! {
+        result = serving => result,
+        () = shared.replica.links.wait_left(formation) => Ok(()),
     };
-    if let Err(error) = served {
+    if let Err(error) = result {
         if class == Class::Snapshot {
-            shared.replica.note_failure(&error);
+            shared.replica.record_error(&error);
         }
         tracing::debug!(%class, %error, "a peer's stream ended");
     }
@@ -80,9 +80,9 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
 
 /// Tells whether this node answers a leader or a candidate. One that must not vote never catches up as a learner, so no leader gives it
 /// a vote.
-fn takes_raft(shared: &Survival) -> bool {
+fn accepts_raft(shared: &Survival) -> bool {
     shared.replica.state.awaited_snapshot().is_none()
-        && (shared.replica.own.conduct.may_vote || shared.replica.votes())
+        && (shared.replica.local.policy.may_vote || shared.replica.votes())
 }
 
 async fn answer_bytes(
@@ -96,32 +96,34 @@ async fn answer_bytes(
 
 async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> Answer {
     match call {
-        Call::Promise { .. } | Call::Found { .. } if shared.has_left_state() => {
+        Call::Promise { .. } | Call::Bootstrap { .. } if shared.has_left_state() => {
             Answer::Refused { reason: "has a state".to_owned() }
         }
         Call::Promise { initiator, formation } => {
-            shared.first_promise.promise(&shared.replica, initiator, formation)
+            shared.bootstrap_promise.promise(&shared.replica, initiator, formation)
         }
-        Call::Found { formation, .. } if !is_open(shared, formation) => {
+        Call::Bootstrap { formation, .. } if !may_enter(shared, formation) => {
             Answer::Refused { reason: "has left that formation".to_owned() }
         }
-        Call::Found { initiator, .. } if !shared.census.allows_bootstrap(initiator) => {
+        Call::Bootstrap { initiator, .. } if !shared.census.allows_bootstrap(initiator) => {
             Answer::Refused { reason: "knows of a state".to_owned() }
         }
-        Call::Found { initiator, formation, settings } => {
-            shared.first_promise.promise_with(&shared.replica, initiator, formation, *settings)
+        Call::Bootstrap { initiator, formation, settings } => {
+            shared.bootstrap_promise.promise_with(&shared.replica, initiator, formation, *settings)
         }
         Call::Describe { support } => shared.requests.describe(support),
         Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
         Call::Resume { founder, from, next } => resume::answer(shared, founder, from, next).await,
         Call::Recover => {
             // It must not end half done with the caller's stream.
-            let done = tokio::spawn(recover::answer(Arc::clone(shared))).await;
+            let done = tokio::spawn(manual_recovery::answer(Arc::clone(shared))).await;
             done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
         }
-        Call::Withdraw { formation } => shared.first_promise.withdraw(&shared.replica, formation),
+        Call::Withdraw { formation } => {
+            shared.bootstrap_promise.withdraw(&shared.replica, formation)
+        }
         Call::Reformed { formation, node, placement } => {
-            reform::reformed(shared, formation, node, placement)
+            reform::handle_announcement(shared, formation, node, placement)
         }
         _ if !shared.replica.links.is_formation(formation) => Answer::Refused {
             reason: format!(
@@ -132,11 +134,13 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
         Call::Vote(_) | Call::PreVote(_) | Call::Append(_) | Call::TransferLeader(_) => {
             answer_raft(shared, call).await
         }
-        Call::Dead { session, is_durable } => deaths::take(shared, session, is_durable).await,
-        Call::Return { node } => split::let_return(shared, node).await,
-        Call::Succeed { next, .. } => resume::succeed(shared, next),
+        Call::Dead { session, is_durable } => {
+            deaths::handle_report(shared, session, is_durable).await
+        }
+        Call::Return { node } => split::answer_return(shared, node).await,
+        Call::ResumeLegacy { next, .. } => resume::answer_legacy(shared, next),
         Call::Quorum { vote, is_lost } => {
-            shared.observers.contact.hear_of_quorum(vote, is_lost);
+            shared.observers.contact.set_quorum_lost(vote, is_lost);
             Answer::Done
         }
         Call::Survey => survey::survey(shared, None).await,
@@ -145,27 +149,27 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
             read_index::answer(&shared.requests, node, vote).await
         }
         Call::Raise { level } => review::raise(&shared.requests, level).await,
-        Call::GivenVote => shared.requests.tell_vote().await,
+        Call::GivenVote => shared.requests.report_vote().await,
         Call::Clock => Answer::Clock { unix: shared.replica.clock.now() },
-        Call::Ready { node, index } => showing::answer(&shared.requests, node, index).await,
+        Call::Ready { node, index } => reveal::answer(&shared.requests, node, index).await,
         Call::Applied { index } => users::answer(&shared.replica, index).await,
-        Call::Outrun { node, vote } => shared.observers.outrun(node, vote).await,
+        Call::AdvanceTerm { node, vote } => shared.observers.advance_term(node, vote).await,
         Call::KillScript => shared.requests.order.kill_script(),
         Call::Renew { session } => shared.requests.renew_session(session),
         Call::Open { nonce, node, placement } => {
             shared.requests.open_session(nonce, node, placement).await
         }
         Call::Leave { node, session, is_end } => {
-            leave::let_go(&shared.voters, node, session, is_end).await
+            leave::handle_leave(&shared.voters, node, session, is_end).await
         }
     }
 }
 
 async fn answer_raft(shared: &Survival, call: Call) -> Answer {
-    if shared.replica.yield_promise.is_bound() {
+    if shared.replica.yield_promise.is_active() {
         return Answer::Refused { reason: "promised to follow another formation".to_owned() };
     }
-    if !takes_raft(shared) {
+    if !accepts_raft(shared) {
         return Answer::Refused { reason: "takes no part in Raft now".to_owned() };
     }
     let refused = |error: &dyn std::error::Error| Answer::Refused { reason: error.to_string() };
@@ -175,8 +179,8 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
         }
         Call::Vote(mut request) => {
             // A leader can have called for an election in the next term only.
-            let own = shared.replica.log.vote().map_or(0, |vote| vote.leader_id.term);
-            request.leadership_transfer &= request.vote.leader_id.term > own;
+            let term = shared.replica.log.vote().map_or(0, |vote| vote.leader_id.term);
+            request.leadership_transfer &= request.vote.leader_id.term > term;
             match shared.replica.raft().vote(request).await {
                 Ok(response) => Answer::Vote(response),
                 Err(error) => refused(&error),
@@ -189,7 +193,7 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
         Call::Append(request) => match shared.replica.raft().append_entries(request).await {
             Ok(response) => {
                 if response.is_success() {
-                    shared.observers.contact.hear(|| shared.replica.log.vote());
+                    shared.observers.contact.record_direct(|| shared.replica.log.vote());
                 }
                 Answer::Append(response)
             }
@@ -209,7 +213,7 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
         | Call::Open { .. }
         | Call::Leave { .. }
         | Call::Promise { .. }
-        | Call::Outrun { .. }
+        | Call::AdvanceTerm { .. }
         | Call::Withdraw { .. }
         | Call::Dead { .. }
         | Call::Survey
@@ -219,11 +223,11 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
         | Call::Applied { .. }
         | Call::Describe { .. }
         | Call::Raise { .. }
-        | Call::Found { .. }
+        | Call::Bootstrap { .. }
         | Call::Probe { .. }
         | Call::Quorum { .. }
         | Call::Return { .. }
-        | Call::Succeed { .. }
+        | Call::ResumeLegacy { .. }
         | Call::Resume { .. }
         | Call::Recover
         | Call::Ready { .. } => Answer::Refused { reason: "not a message of Raft".to_owned() },
@@ -240,7 +244,7 @@ async fn serve_append(
     let reading = (Arc::clone(shared), receiver, commit);
     let requests = futures_util::stream::unfold(reading, |(shared, mut receiver, commit)| async {
         let mut next =
-            async || receiver.receive().await.map_err(|e| shared.replica.note_failure(&e)).ok()?;
+            async || receiver.receive().await.map_err(|e| shared.replica.record_error(&e)).ok()?;
         let mut frame = next().await?;
         let is_delegated = frame == COMMIT_NEXT;
         if is_delegated {
@@ -257,7 +261,7 @@ async fn serve_append(
     let mut results = Box::pin(raft.stream_append(Box::pin(requests)));
     while let Some(Ok(result)) = results.next().await {
         if result.is_ok() {
-            shared.observers.contact.hear(|| shared.replica.log.vote());
+            shared.observers.contact.record_direct(|| shared.replica.log.vote());
         }
         sender.send(codec::encode(&result)).await?;
         // Only behind the answer: the engine believes what a request says is committed even if it refuses the request.
@@ -285,18 +289,18 @@ async fn serve_snapshot(
     let Ok(SnapshotHeader { vote, meta }) = header else {
         return Ok(());
     };
-    let mut begun = None;
-    let mut intake = Intake::new(&shared.replica, &mut begun);
-    let mut taken = intake.begin(vote, meta, 0);
-    while taken.is_ok()
+    let mut partial = None;
+    let mut intake = Intake::new(&shared.replica, &mut partial);
+    let mut result = intake.begin_snapshot(vote, meta, 0);
+    while result.is_ok()
         && let Some(chunk) = receiver.receive().await?
     {
-        taken = intake.chunk(&chunk);
+        result = intake.add_chunk(&chunk);
     }
-    if taken.is_ok() {
-        taken = intake.install().await;
+    if result.is_ok() {
+        result = intake.install().await;
     }
-    match taken {
+    match result {
         Ok(()) => {
             sender.send(codec::encode(&SnapshotDone { vote })).await?;
             sender.finish();

@@ -10,7 +10,7 @@ use openraft::{Instant as _, ServerState};
 
 use crate::consensus::Consensus;
 use crate::consensus::observers::lag::Lag;
-use crate::consensus::voters::memory::LastDecision;
+use crate::consensus::voters::tracker::LastDecision;
 use crate::ids::{FormationId, NodeId, Placement, SessionId};
 use crate::keyspace::{AllKeys, Keyspace, Owner, Size, Usage};
 
@@ -93,7 +93,7 @@ impl Consensus {
             let acked = metrics.last_quorum_acked;
             return is_alone || acked.is_some_and(|at| at.into_inner().elapsed() <= timeout);
         }
-        shared.requests.renewed.lock().elapsed() <= timeout
+        shared.requests.last_renewal.lock().elapsed() <= timeout
     }
 
     /// How many keys each database has, as far as this node has applied the log.
@@ -137,13 +137,13 @@ impl Consensus {
     /// Tells whether a node has said within the last minute that it leaves.
     #[must_use]
     pub fn has_left(&self, node: NodeId) -> bool {
-        self.shared.voters.memory.lock().leavers.contains_key(&node)
+        self.shared.voters.tracker.lock().leavers.contains_key(&node)
     }
 
     /// The latest changes that the manager of voters made on this node, the oldest first.
     #[must_use]
     pub fn decisions(&self) -> Vec<LastDecision> {
-        self.shared.voters.memory.decisions()
+        self.shared.voters.tracker.decisions()
     }
 
     /// Takes a report.
@@ -178,14 +178,14 @@ impl Consensus {
             sessions,
             waiting,
             bound,
-            halted: shared.loss.reason().or_else(|| self.outranked()),
+            halted: shared.loss.reason().or_else(|| self.outranked_reason()),
             origin: shared.loss.origin(),
             log: shared.replica.log.size(),
             follows: shared.observers.upstream.node(),
             lag: shared.observers.upstream.lag(shared.replica.state.applied_index()),
             chunks: shared.observers.upstream.chunks(),
-            feeds: shared.observers.followers.fed(),
-            decision: shared.voters.memory.decision(),
+            feeds: shared.observers.followers.active_count(),
+            decision: shared.voters.tracker.decision(),
         }
     }
 }

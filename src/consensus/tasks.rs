@@ -12,12 +12,12 @@ use tokio::task::JoinSet;
 
 use super::error::Error;
 use super::features;
-use super::observers::{follow, pulse, relay};
+use super::observers::{follow, idle_timer, relay};
 use super::replica::engine::{Phase, disk_error};
 use super::requests::features::review;
 use super::requests::index_queue::IndexWaiter;
-use super::requests::reads::{self, Reading};
-use super::requests::{read_index, sessions, showing, submit, unix_time, writer};
+use super::requests::reads::{self, PendingRead};
+use super::requests::{read_index, reveal, sessions, submit, unix_time, writer};
 use super::session::batch::Submission;
 use super::survival::shared::Survival;
 use super::survival::{census, deaths, proof, recovery, retiming};
@@ -26,24 +26,24 @@ use super::voters::manager;
 /// What the tasks take their work from.
 pub(super) struct Inboxes {
     pub(super) submissions: mpsc::Receiver<Submission>,
-    pub(super) readings: mpsc::Receiver<Reading>,
+    pub(super) reads: mpsc::Receiver<PendingRead>,
     pub(super) read_indexes: mpsc::Receiver<IndexWaiter>,
 }
 
 /// Tells that a task has ended, by itself or by a panic.
-struct Alarm {
+struct ExitGuard {
     task: &'static str,
     ended: watch::Sender<Option<&'static str>>,
 }
 
-impl Alarm {
+impl ExitGuard {
     /// Boxed, so that the runtime's code for a task is compiled once for all of them.
-    fn over(self, work: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
+    fn wrap(self, work: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
         work.map(move |()| drop(self)).boxed()
     }
 }
 
-impl Drop for Alarm {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
         self.ended.send_modify(|first| *first = first.or(Some(self.task)));
     }
@@ -57,32 +57,32 @@ pub(super) fn start(
     ended: &watch::Sender<Option<&'static str>>,
 ) -> JoinSet<()> {
     let Survival { replica, observers, requests, voters, .. } = &**shared;
-    let alarm = |task| Alarm { task, ended: ended.clone() };
+    let guard = |task| ExitGuard { task, ended: ended.clone() };
     let mut tasks = JoinSet::new();
     let writer = writer::Writer::new(Arc::clone(requests), inboxes.submissions);
-    tasks.spawn(alarm("writer").over(writer.run()));
-    tasks.spawn(alarm("reads").over(reads::run(Arc::clone(requests), inboxes.readings)));
+    tasks.spawn(guard("writer").wrap(writer.run()));
+    tasks.spawn(guard("reads").wrap(reads::run(Arc::clone(requests), inboxes.reads)));
     let read_indexes = read_index::run(Arc::clone(requests), inboxes.read_indexes);
-    tasks.spawn(alarm("read index").over(read_indexes));
-    tasks.spawn(alarm("long entries").over(showing::run(Arc::clone(requests))));
-    tasks.spawn(alarm("deaths").over(deaths::run(Arc::clone(shared))));
-    tasks.spawn(alarm("recovery").over(recovery::run(Arc::clone(shared))));
-    tasks.spawn(alarm("census").over(census::run(Arc::clone(shared))));
-    tasks.spawn(alarm("quorum").over(proof::admit_lost_quorum(Arc::clone(shared))));
-    tasks.spawn(alarm("sessions").over(sessions::run(Arc::clone(requests))));
-    tasks.spawn(alarm("unix time").over(unix_time::run(Arc::clone(requests))));
-    tasks.spawn(alarm("manager").over(manager::run(Arc::clone(voters))));
-    tasks.spawn(alarm("pulse").over(pulse::run(Arc::clone(observers))));
-    tasks.spawn(alarm("relay").over(relay::run(Arc::clone(observers))));
-    tasks.spawn(alarm("follow").over(follow::run(Arc::clone(observers))));
-    tasks.spawn(alarm("session").over(sessions::keep_session(Arc::clone(requests))));
-    tasks.spawn(alarm("review").over(review::run(Arc::clone(requests))));
-    tasks.spawn(alarm("features").over(features::run(Arc::clone(replica))));
-    tasks.spawn(alarm("retiming").over(retiming::run(Arc::clone(shared))));
+    tasks.spawn(guard("read index").wrap(read_indexes));
+    tasks.spawn(guard("long entries").wrap(reveal::run(Arc::clone(requests))));
+    tasks.spawn(guard("deaths").wrap(deaths::run(Arc::clone(shared))));
+    tasks.spawn(guard("recovery").wrap(recovery::run(Arc::clone(shared))));
+    tasks.spawn(guard("census").wrap(census::run(Arc::clone(shared))));
+    tasks.spawn(guard("quorum").wrap(proof::report_quorum(Arc::clone(shared))));
+    tasks.spawn(guard("sessions").wrap(sessions::run(Arc::clone(requests))));
+    tasks.spawn(guard("unix time").wrap(unix_time::run(Arc::clone(requests))));
+    tasks.spawn(guard("manager").wrap(manager::run(Arc::clone(voters))));
+    tasks.spawn(guard("pulse").wrap(idle_timer::run(Arc::clone(observers))));
+    tasks.spawn(guard("relay").wrap(relay::run(Arc::clone(observers))));
+    tasks.spawn(guard("follow").wrap(follow::run(Arc::clone(observers))));
+    tasks.spawn(guard("session").wrap(sessions::keep_session(Arc::clone(requests))));
+    tasks.spawn(guard("review").wrap(review::run(Arc::clone(requests))));
+    tasks.spawn(guard("features").wrap(features::run(Arc::clone(replica))));
+    tasks.spawn(guard("retiming").wrap(retiming::run(Arc::clone(shared))));
     let releases = submit::release_clients(Arc::clone(requests), submissions.clone());
-    tasks.spawn(alarm("releases").over(releases));
+    tasks.spawn(guard("releases").wrap(releases));
     let receipts = submit::settle_receipts(Arc::clone(requests), submissions.clone());
-    tasks.spawn(alarm("receipts").over(receipts));
+    tasks.spawn(guard("receipts").wrap(receipts));
     tasks
 }
 
@@ -96,26 +96,26 @@ pub(super) async fn failed(
     let mut phase = phases.borrow_and_update().clone();
     let mut metrics = shared.replica.raft().server_metrics();
     loop {
-        let running = shared.replica.running();
-        let now = phases.borrow_and_update().clone();
-        if now != phase {
-            phase = now;
+        let running = shared.replica.check_running();
+        let current = phases.borrow_and_update().clone();
+        if current != phase {
+            phase = current;
             metrics = shared.replica.raft().server_metrics();
             continue;
         }
         match (&phase, running) {
             (Phase::Failed(why), _) => return Error::Fatal(why.clone()),
             (Phase::Running(_), Err(fatal)) => {
-                return because(shared, Error::Fatal(fatal));
+                return root_cause(shared, Error::Fatal(fatal));
             }
-            (Phase::Running(_) | Phase::Changing, _) => {}
+            (Phase::Running(_) | Phase::Restarting, _) => {}
         }
         let is_running = matches!(phase, Phase::Running(_));
         tokio::select! {
             changed = metrics.changed(), if is_running => {
                 // The reports of an engine that is replaced end.
                 if changed.is_err() && *shared.replica.engines.phase.borrow() == phase {
-                    return because(shared, Error::Stopped);
+                    return root_cause(shared, Error::Stopped);
                 }
             }
             changed = phases.changed() => if changed.is_err() {
@@ -123,13 +123,13 @@ pub(super) async fn failed(
             },
             task = ended.wait_for(Option::is_some) => {
                 let task = task.ok().and_then(|task| *task).unwrap_or("unknown");
-                return because(shared, Error::Fatal(format!("the task '{task}' has ended")));
+                return root_cause(shared, Error::Fatal(format!("the task '{task}' has ended")));
             }
         }
     }
 }
 
 /// The disk's failure, if that is behind another one.
-fn because(shared: &Survival, error: Error) -> Error {
+fn root_cause(shared: &Survival, error: Error) -> Error {
     disk_error(&shared.replica.log, &shared.replica.snapshots).unwrap_or(error)
 }

@@ -15,7 +15,7 @@ use super::replica::state::KnownUsers;
 use super::replica::wire::{Answer, Call};
 
 /// How long a node may take to apply an entry that is committed.
-const APPLY_MAX: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Consensus {
     /// This node's copy of the users.
@@ -25,26 +25,26 @@ impl Consensus {
 
     /// Waits until each node with a session has applied all that is committed. Gives the names of those that did not say so in time.
     /// Only for level 3 and above.
-    pub(crate) async fn spread(&self) -> Vec<String> {
+    pub(crate) async fn wait_all_applied(&self) -> Vec<String> {
         let replica = &self.shared.replica;
         // A reply can come before this node's index has moved.
         let _unconfirmed = self.confirm_read().await;
         let index = replica.state.applied_index();
         let peers = replica.state.sessions().borrow().clone();
         let others = peers.into_values().filter(|peer| peer.node != replica.node);
-        let asked = others.map(|other| async move {
+        let calls = others.map(|other| async move {
             let peer = replica.links.peer(other.node, &other.placement);
-            let answer = replica.links.call(&peer, &Call::Applied { index }, APPLY_MAX).await;
+            let answer = replica.links.call(&peer, &Call::Applied { index }, APPLY_TIMEOUT).await;
             (!matches!(answer, Ok(Answer::Done))).then(|| other.placement.name.to_string())
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(calls).await.into_iter().flatten().collect()
     }
 }
 
 /// Answers when this node has applied the entry at `index`.
 pub(super) async fn answer(replica: &Replica, index: u64) -> Answer {
     let mut applied = replica.state.applied();
-    let reached = timeout(APPLY_MAX, applied.wait_for(|applied| *applied >= index));
+    let reached = timeout(APPLY_TIMEOUT, applied.wait_for(|applied| *applied >= index));
     if matches!(reached.await, Ok(Ok(_))) {
         Answer::Done
     } else {

@@ -13,33 +13,33 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use super::fresh::{KEPT, create_new};
+use super::temp_file::{STALE_FILE_RETENTION, create_new};
 use super::{Claim, Evidence};
 use crate::ids::{FormationId, NodeId};
 
-const ENDING: &str = "claim";
+const EXTENSION: &str = "claim";
 const FIRST_LINE: &str = "quorate 1";
 const SHARED_LINE: &str = "shared";
 /// The most bytes of a claim that are read.
-const SIZE_MAX: u64 = 512;
+const READ_BYTES_MAX: u64 = 512;
 
 /// Where the claim over an incarnation is.
 pub(super) fn path_of(folder: &Path, over: FormationId) -> PathBuf {
-    folder.join(format!("{over}.{ENDING}"))
+    folder.join(format!("{over}.{EXTENSION}"))
 }
 
 /// Makes a claim; tells whether there was none.
-pub(super) fn make(path: &Path, folder: &Path, claim: &Claim) -> io::Result<bool> {
+pub(super) fn create(path: &Path, folder: &Path, claim: &Claim) -> io::Result<bool> {
     let (temporary, mut file) = create_new(folder)?;
     let Claim { next, by, other, .. } = claim;
     let text = format!("{FIRST_LINE}\nnext {next}\nby {by}\nother {other}\n");
     // A link, unlike a new name, never takes the place of another file.
-    let made = file.write_all(text.as_bytes()).and_then(|()| fs::hard_link(&temporary, path));
+    let result = file.write_all(text.as_bytes()).and_then(|()| fs::hard_link(&temporary, path));
     // What cannot be removed is cleared away some day.
-    let _left = fs::remove_file(&temporary);
-    match made {
+    let _ignored = fs::remove_file(&temporary);
+    match result {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-        made => made.map(|()| true),
+        result => result.map(|()| true),
     }
 }
 
@@ -50,32 +50,32 @@ pub(super) fn read(path: &Path) -> io::Result<Option<Claim>> {
         opened => opened?,
     };
     let mut text = String::new();
-    file.take(SIZE_MAX).read_to_string(&mut text)?;
-    let wrong = || {
+    file.take(READ_BYTES_MAX).read_to_string(&mut text)?;
+    let invalid = || {
         io::Error::new(
             io::ErrorKind::InvalidData,
             format!("{} is not a claim file", path.display()),
         )
     };
-    parse(&text).map(Some).ok_or_else(wrong)
+    parse(&text).map(Some).ok_or_else(invalid)
 }
 
 fn parse(text: &str) -> Option<Claim> {
     let rest = text.strip_prefix(FIRST_LINE)?.strip_prefix('\n')?;
-    let of = |word: &str| {
-        let mut words = rest.lines().filter_map(|line| line.split_once(' '));
-        words.find(|(name, _)| *name == word).map(|(_, value)| value)
+    let field = |key: &str| {
+        let mut pairs = rest.lines().filter_map(|line| line.split_once(' '));
+        pairs.find(|(name, _)| *name == key).map(|(_, value)| value)
     };
     Some(Claim {
-        next: of("next")?.parse().ok()?,
-        by: of("by")?.parse().ok()?,
-        other: of("other")?.parse().ok()?,
+        next: field("next")?.parse().ok()?,
+        by: field("by")?.parse().ok()?,
+        other: field("other")?.parse().ok()?,
         is_shared: rest.lines().any(|line| line == SHARED_LINE),
     })
 }
 
 /// Notes in a claim that others may have the state of who made it. One that is gone has served its purpose.
-pub(super) fn share(path: &Path) -> io::Result<()> {
+pub(super) fn mark_shared(path: &Path) -> io::Result<()> {
     match OpenOptions::new().append(true).open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         file => writeln!(file?, "{SHARED_LINE}"),
@@ -85,20 +85,24 @@ pub(super) fn share(path: &Path) -> io::Result<()> {
 /// Tells whether this is the name of a claim.
 pub(super) fn is_claim(path: &Path) -> bool {
     let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
-    path.extension().is_some_and(|ending| ending == ENDING) && name.parse::<FormationId>().is_ok()
+    path.extension().is_some_and(|ending| ending == EXTENSION)
+        && name.parse::<FormationId>().is_ok()
 }
 
 /// Removes a claim whose time has come, unless the process lives that it was made against.
-pub(super) fn clear(path: &Path, judge: impl Fn(NodeId) -> Evidence) -> io::Result<()> {
+pub(super) fn remove_if_stale(
+    path: &Path,
+    evidence: impl Fn(NodeId) -> Evidence,
+) -> io::Result<()> {
     // No process needs a file that is not a claim.
     let claim = read(path).ok().flatten();
-    let is_needed = claim.is_some_and(|claim| judge(claim.other) == Evidence::Alive);
+    let is_needed = claim.is_some_and(|claim| evidence(claim.other) == Evidence::Alive);
     let age = fs::metadata(path)?.modified()?.elapsed().unwrap_or_default();
-    if is_needed || age < KEPT { Ok(()) } else { fs::remove_file(path) }
+    if is_needed || age < STALE_FILE_RETENTION { Ok(()) } else { fs::remove_file(path) }
 }
 
 /// Makes the claims young that are still needed, so that sweepers of temporary files leave them alone.
-pub(super) fn renew(folder: &Path, judge: impl Fn(NodeId) -> Evidence) -> io::Result<()> {
+pub(super) fn renew(folder: &Path, evidence: impl Fn(NodeId) -> Evidence) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         if !is_claim(&path) {
@@ -106,7 +110,7 @@ pub(super) fn renew(folder: &Path, judge: impl Fn(NodeId) -> Evidence) -> io::Re
         }
         // One that was removed meanwhile, or is none, needs no care.
         if let Ok(Some(claim)) = read(&path)
-            && judge(claim.other) == Evidence::Alive
+            && evidence(claim.other) == Evidence::Alive
         {
             // The same bytes in the same place: what another process appends meanwhile stays.
             OpenOptions::new().write(true).open(&path)?.write_all(FIRST_LINE.as_bytes())?;

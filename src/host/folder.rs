@@ -8,11 +8,11 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use super::fresh::create_new;
-use super::{Error, Place, files};
+use super::temp_file::create_new;
+use super::{Error, Place, lock_file};
 
 /// The most bytes of a file that are read.
-const SIZE_MAX: u64 = 4096;
+const READ_BYTES_MAX: u64 = 4096;
 
 /// A folder that this user alone can change.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ impl Folder {
     /// # Errors
     /// When it cannot be made, or when others can change what is in it.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        files::prepare(path)?;
+        lock_file::ensure_private(path)?;
         Ok(Self(path.to_owned()))
     }
 
@@ -58,14 +58,14 @@ impl Folder {
     /// # Errors
     /// When the system refuses.
     pub fn write(&self, name: &str, text: &str) -> Result<(), Error> {
-        let (temporary, mut file) = create_new(&self.0).map_err(self.failed())?;
-        let written = file.write_all(text.as_bytes());
-        let written = written.and_then(|()| fs::rename(&temporary, self.0.join(name)));
-        if written.is_err() {
+        let (temporary, mut file) = create_new(&self.0).map_err(self.io_error())?;
+        let result = file.write_all(text.as_bytes());
+        let result = result.and_then(|()| fs::rename(&temporary, self.0.join(name)));
+        if result.is_err() {
             // What cannot be removed is cleared away some day.
-            let _left = fs::remove_file(&temporary);
+            let _ignored = fs::remove_file(&temporary);
         }
-        written.map_err(self.failed())
+        result.map_err(self.io_error())
     }
 
     /// Reads the first 4 KiB of a file; none where there is none.
@@ -75,10 +75,10 @@ impl Folder {
     pub fn read(&self, name: &str) -> Result<Option<String>, Error> {
         let file = match File::open(self.0.join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => opened.map_err(self.failed())?,
+            opened => opened.map_err(self.io_error())?,
         };
         let mut text = String::new();
-        file.take(SIZE_MAX).read_to_string(&mut text).map_err(self.failed())?;
+        file.take(READ_BYTES_MAX).read_to_string(&mut text).map_err(self.io_error())?;
         Ok(Some(text))
     }
 
@@ -89,7 +89,7 @@ impl Folder {
     pub fn remove(&self, name: &str) -> Result<(), Error> {
         match fs::remove_file(self.0.join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed.map_err(self.failed()),
+            removed => removed.map_err(self.io_error()),
         }
     }
 
@@ -98,10 +98,10 @@ impl Folder {
     /// # Errors
     /// When the system refuses.
     pub fn names(&self) -> Result<Vec<String>, Error> {
-        let entries = fs::read_dir(&self.0).map_err(self.failed())?;
+        let entries = fs::read_dir(&self.0).map_err(self.io_error())?;
         let name =
             |entry: io::Result<fs::DirEntry>| entry.map(|e| e.file_name().into_string().ok());
-        let names: Vec<_> = entries.map(name).collect::<Result<_, _>>().map_err(self.failed())?;
+        let names: Vec<_> = entries.map(name).collect::<Result<_, _>>().map_err(self.io_error())?;
         Ok(names.into_iter().flatten().collect())
     }
 
@@ -113,21 +113,21 @@ impl Folder {
         let path = self.0.join(name);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        let file = options.open(&path).map_err(self.failed())?;
-        let taken = match share {
+        let file = options.open(&path).map_err(self.io_error())?;
+        let lock_result = match share {
             Share::Alone => file.try_lock(),
             Share::Together => file.try_lock_shared(),
         };
-        match taken {
+        match lock_result {
             Err(TryLockError::WouldBlock) => return Ok(None),
-            Err(TryLockError::Error(error)) => return Err(self.failed()(error)),
+            Err(TryLockError::Error(error)) => return Err(self.io_error()(error)),
             Ok(()) => {}
         }
-        let is_there = is_at(&file, &path).map_err(self.failed())?;
-        Ok(is_there.then_some(Turn(file)))
+        let is_current = is_at(&file, &path).map_err(self.io_error())?;
+        Ok(is_current.then_some(Turn(file)))
     }
 
-    fn failed(&self) -> impl Fn(io::Error) -> Error + use<'_> {
+    fn io_error(&self) -> impl Fn(io::Error) -> Error + use<'_> {
         |source| Error::Folder { folder: self.0.clone(), source }
     }
 }
@@ -136,10 +136,10 @@ impl Folder {
 #[cfg(unix)]
 fn is_at(file: &File, path: &Path) -> io::Result<bool> {
     use std::os::unix::fs::MetadataExt;
-    let own = file.metadata()?;
+    let open = file.metadata()?;
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        there => there.map(|there| (there.dev(), there.ino()) == (own.dev(), own.ino())),
+        named => named.map(|named| (named.dev(), named.ino()) == (open.dev(), open.ino())),
     }
 }
 
@@ -160,23 +160,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_turn_is_taken_alone_or_together() {
-        let outer = tempfile::tempdir().unwrap();
-        let folder = Folder::open(&outer.path().join("own")).unwrap();
-        let take = |share| folder.turn("turn", share).unwrap();
-        let alone = take(Share::Alone).unwrap();
-        assert!(take(Share::Alone).is_none() && take(Share::Together).is_none());
-        drop(alone);
-        let (one, two) = (take(Share::Together).unwrap(), take(Share::Together).unwrap());
-        assert!(take(Share::Alone).is_none());
+    fn a_lock_is_exclusive_or_shared() {
+        let parent = tempfile::tempdir().unwrap();
+        let folder = Folder::open(&parent.path().join("own")).unwrap();
+        let try_lock = |share| folder.turn("turn", share).unwrap();
+        let exclusive = try_lock(Share::Alone).unwrap();
+        assert!(try_lock(Share::Alone).is_none() && try_lock(Share::Together).is_none());
+        drop(exclusive);
+        let (one, two) = (try_lock(Share::Together).unwrap(), try_lock(Share::Together).unwrap());
+        assert!(try_lock(Share::Alone).is_none());
         drop((one, two));
-        assert!(take(Share::Alone).is_some());
+        assert!(try_lock(Share::Alone).is_some());
     }
 
     #[test]
-    fn a_turn_outlives_no_removal_of_its_file() {
-        let outer = tempfile::tempdir().unwrap();
-        let folder = Folder::open(&outer.path().join("own")).unwrap();
+    fn a_removed_or_replaced_lock_file_is_detected() {
+        let parent = tempfile::tempdir().unwrap();
+        let folder = Folder::open(&parent.path().join("own")).unwrap();
         let path = folder.path().join("turn");
         let file = File::create_new(&path).unwrap();
         assert!(is_at(&file, &path).unwrap());
@@ -188,10 +188,10 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn files_are_for_their_owner_and_whole() {
+    fn files_are_private_and_replaced_whole() {
         use std::os::unix::fs::PermissionsExt;
-        let outer = tempfile::tempdir().unwrap();
-        let folder = Folder::open(&outer.path().join("own")).unwrap();
+        let parent = tempfile::tempdir().unwrap();
+        let folder = Folder::open(&parent.path().join("own")).unwrap();
         assert_eq!(folder.read("a").unwrap(), None);
         folder.write("a", "one").unwrap();
         folder.write("a", "two").unwrap();

@@ -16,7 +16,7 @@ struct Process {
     is_durable: bool,
     is_alive: bool,
     /// The number of its hold on this host; an earlier hold has no say.
-    start: u64,
+    generation: u64,
 }
 
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ struct Inner {
     processes: BTreeMap<NodeId, Process>,
     boot: Option<u64>,
     /// How many holds were taken.
-    starts: u64,
+    last_generation: u64,
     /// By the incarnation that they are over.
     claims: BTreeMap<FormationId, Claim>,
 }
@@ -38,7 +38,7 @@ pub struct MemoryHost(Arc<Mutex<Inner>>);
 pub(super) struct MemoryLock {
     host: MemoryHost,
     node: NodeId,
-    start: u64,
+    generation: u64,
 }
 
 impl MemoryHost {
@@ -48,20 +48,20 @@ impl MemoryHost {
         Self(Arc::new(Mutex::new(Inner { boot: Some(boot), ..Inner::default() })))
     }
 
-    pub(super) fn boot(&self) -> Option<String> {
+    pub(super) fn boot_id(&self) -> Option<String> {
         self.0.lock().boot.map(|boot| boot.to_string())
     }
 
-    pub(super) fn hold(&self, node: NodeId, is_durable: bool) -> Result<MemoryLock, Error> {
+    pub(super) fn acquire(&self, node: NodeId, is_durable: bool) -> Result<MemoryLock, Error> {
         let mut inner = self.0.lock();
-        let before = inner.processes.get(&node).copied();
-        if before.is_some_and(|process| process.is_alive) {
+        let previous = inner.processes.get(&node).copied();
+        if previous.is_some_and(|process| process.is_alive) {
             return Err(Error::Held { node });
         }
-        let start = inner.starts.saturating_add(1);
-        inner.starts = start;
-        inner.processes.insert(node, Process { is_durable, is_alive: true, start });
-        Ok(MemoryLock { host: self.clone(), node, start })
+        let generation = inner.last_generation.saturating_add(1);
+        inner.last_generation = generation;
+        inner.processes.insert(node, Process { is_durable, is_alive: true, generation });
+        Ok(MemoryLock { host: self.clone(), node, generation })
     }
 
     pub(super) fn is_held(&self, node: NodeId) -> bool {
@@ -85,7 +85,7 @@ impl MemoryLock {
         }
     }
 
-    pub(super) fn void(&self, node: NodeId) {
+    pub(super) fn invalidate(&self, node: NodeId) {
         self.host.0.lock().processes.retain(|id, process| *id != node || process.is_alive);
     }
 
@@ -109,23 +109,24 @@ impl MemoryLock {
 
     pub(super) fn share(&self) {
         let mut inner = self.host.0.lock();
-        let own = inner.claims.values_mut().filter(|claim| claim.by == self.node);
-        own.for_each(|claim| claim.is_shared = true);
+        let own_claims = inner.claims.values_mut().filter(|claim| claim.by == self.node);
+        own_claims.for_each(|claim| claim.is_shared = true);
     }
 
     pub(super) fn settle(&self, over: FormationId) {
-        self.host.0.lock().claims.retain(|of, claim| *of != over || claim.other != self.node);
+        self.host.0.lock().claims.retain(|id, claim| *id != over || claim.other != self.node);
     }
 
-    pub(super) fn release(&self, is_let_go: bool) {
+    pub(super) fn release(&self, is_leave_confirmed: bool) {
         let mut inner = self.host.0.lock();
-        let is_counted_on = inner.claims.values().any(|c| c.by == self.node && !c.is_shared);
-        let Some(process) = inner.processes.get_mut(&self.node).filter(|p| p.start == self.start)
+        let has_unshared_claim = inner.claims.values().any(|c| c.by == self.node && !c.is_shared);
+        let Some(process) =
+            inner.processes.get_mut(&self.node).filter(|p| p.generation == self.generation)
         else {
             return;
         };
         process.is_alive = false;
-        if is_let_go && !is_counted_on {
+        if is_leave_confirmed && !has_unshared_claim {
             inner.processes.remove(&self.node);
         }
     }
@@ -135,7 +136,7 @@ impl Drop for MemoryLock {
     fn drop(&mut self) {
         let mut inner = self.host.0.lock();
         let process = inner.processes.get_mut(&self.node);
-        if let Some(process) = process.filter(|process| process.start == self.start) {
+        if let Some(process) = process.filter(|process| process.generation == self.generation) {
             process.is_alive = false;
         }
     }

@@ -9,10 +9,10 @@
 mod claims;
 mod error;
 mod evidence;
-mod files;
 mod folder;
-mod fresh;
+mod lock_file;
 mod memory;
+mod temp_file;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -40,13 +40,13 @@ pub enum Place {
 
 /// One node's hold, and its look at the others. Cheap to clone; the lock goes with the last clone, or with the process.
 #[derive(Clone, Debug)]
-pub struct Host(Arc<Hold>);
+pub struct Host(Arc<Backend>);
 
 #[derive(Debug)]
-enum Hold {
-    File(files::LockFile),
+enum Backend {
+    File(lock_file::LockFile),
     Memory(memory::MemoryLock),
-    Nothing,
+    Disabled,
 }
 
 impl Place {
@@ -56,7 +56,7 @@ impl Place {
     /// # Errors
     /// When no file can be made there, by which the user's id is learnt.
     pub fn default_folder() -> Result<PathBuf, Error> {
-        files::default_folder()
+        lock_file::default_folder()
     }
 
     /// Takes the lock of `node` for this process. `is_durable` tells others whether it may come back after its death.
@@ -64,12 +64,14 @@ impl Place {
     /// # Errors
     /// When the folder cannot be used or may be changed by another user, or when a living process holds the node.
     pub fn hold(&self, node: NodeId, is_durable: bool) -> Result<Host, Error> {
-        let hold = match self {
-            Self::Folder(folder) => Hold::File(files::LockFile::hold(folder, node, is_durable)?),
-            Self::Memory(host) => Hold::Memory(host.hold(node, is_durable)?),
-            Self::Nowhere => Hold::Nothing,
+        let backend = match self {
+            Self::Folder(folder) => {
+                Backend::File(lock_file::LockFile::acquire(folder, node, is_durable)?)
+            }
+            Self::Memory(host) => Backend::Memory(host.acquire(node, is_durable)?),
+            Self::Nowhere => Backend::Disabled,
         };
-        Ok(Host(Arc::new(hold)))
+        Ok(Host(Arc::new(backend)))
     }
 
     /// Tells whether a living process of this host holds the lock of `node`. Cost: opens one file.
@@ -78,7 +80,7 @@ impl Place {
     /// When it cannot be told.
     pub fn is_held(&self, node: NodeId) -> Result<bool, Error> {
         match self {
-            Self::Folder(folder) => files::is_held(folder, node)
+            Self::Folder(folder) => lock_file::is_held(folder, node)
                 .map_err(|source| Error::Folder { folder: folder.clone(), source }),
             Self::Memory(host) => Ok(host.is_held(node)),
             Self::Nowhere => Ok(false),
@@ -86,18 +88,18 @@ impl Place {
     }
 
     /// Names this boot of the machine, where the system tells it.
-    pub(crate) fn boot(&self) -> Option<String> {
+    pub(crate) fn boot_id(&self) -> Option<String> {
         match self {
-            Self::Folder(_) => files::boot().ok().filter(|id| id != files::NO_BOOT),
+            Self::Folder(_) => lock_file::boot_id().ok().filter(|id| id != lock_file::NO_BOOT_ID),
             Self::Nowhere => None,
-            Self::Memory(host) => host.boot(),
+            Self::Memory(host) => host.boot_id(),
         }
     }
 
     /// Returns whether `node` may have left a lock file before the machine was last started. Cost: opens one file.
-    pub(crate) fn is_of_earlier_boot(&self, node: NodeId) -> bool {
+    pub(crate) fn is_from_earlier_boot(&self, node: NodeId) -> bool {
         match self {
-            Self::Folder(folder) => files::is_of_earlier_boot(folder, node),
+            Self::Folder(folder) => lock_file::is_from_earlier_boot(folder, node),
             Self::Memory(_) | Self::Nowhere => false,
         }
     }
@@ -107,35 +109,35 @@ impl Host {
     /// A hold on nothing, which knows nothing.
     #[must_use]
     pub fn nowhere() -> Self {
-        Self(Arc::new(Hold::Nothing))
+        Self(Arc::new(Backend::Disabled))
     }
 
     /// Tells what is known of the process of `node`. Cost: opens one file.
     #[must_use]
     pub fn evidence(&self, node: NodeId) -> Evidence {
         match &*self.0 {
-            Hold::File(file) => file.evidence(node),
-            Hold::Memory(held) => held.evidence(node),
-            Hold::Nothing => Evidence::Unknown,
+            Backend::File(file) => file.evidence(node),
+            Backend::Memory(lock) => lock.evidence(node),
+            Backend::Disabled => Evidence::Unknown,
         }
     }
 
     /// Tells whether `node` kept its data in memory and has left a lock file of another boot. That proves its end only if it ran on this
     /// machine: the folder may be a copy, or be shared.
-    pub(crate) fn was_of_other_boot(&self, node: NodeId) -> bool {
-        matches!(&*self.0, Hold::File(file) if file.was_of_other_boot(node))
+    pub(crate) fn is_from_other_boot(&self, node: NodeId) -> bool {
+        matches!(&*self.0, Backend::File(file) if file.is_from_other_boot(node))
     }
 
     /// Makes the lock of a dead process of `node` prove nothing from now on, for all processes of this host: the node runs
     /// elsewhere. A lock that is held stays as it is.
-    pub(crate) fn void(&self, node: NodeId) -> Result<(), Error> {
+    pub(crate) fn invalidate(&self, node: NodeId) -> Result<(), Error> {
         match &*self.0 {
-            Hold::File(file) => file.void(node),
-            Hold::Memory(held) => {
-                held.void(node);
+            Backend::File(file) => file.invalidate(node),
+            Backend::Memory(lock) => {
+                lock.invalidate(node);
                 Ok(())
             }
-            Hold::Nothing => Ok(()),
+            Backend::Disabled => Ok(()),
         }
     }
 
@@ -143,8 +145,8 @@ impl Host {
     #[must_use]
     pub fn watch(&self) -> Watch {
         match &*self.0 {
-            Hold::File(file) => file.watch(),
-            Hold::Memory(_) | Hold::Nothing => Watch::by_time(),
+            Backend::File(file) => file.watch(),
+            Backend::Memory(_) | Backend::Disabled => Watch::polling(),
         }
     }
 
@@ -152,9 +154,9 @@ impl Host {
     #[must_use]
     pub fn is_in_memory(&self, node: NodeId) -> bool {
         match &*self.0 {
-            Hold::File(file) => file.is_in_memory(node),
-            Hold::Memory(held) => held.is_in_memory(node),
-            Hold::Nothing => false,
+            Backend::File(file) => file.is_in_memory(node),
+            Backend::Memory(lock) => lock.is_in_memory(node),
+            Backend::Disabled => false,
         }
     }
 
@@ -171,9 +173,9 @@ impl Host {
         other: NodeId,
     ) -> Result<bool, Error> {
         match &*self.0 {
-            Hold::File(file) => file.claim(over, next, other),
-            Hold::Memory(held) => Ok(held.claim(over, next, other)),
-            Hold::Nothing => Ok(false),
+            Backend::File(file) => file.claim(over, next, other),
+            Backend::Memory(lock) => Ok(lock.claim(over, next, other)),
+            Backend::Disabled => Ok(false),
         }
     }
 
@@ -183,9 +185,9 @@ impl Host {
     /// When it cannot be told whether there is one.
     pub fn claim_over(&self, over: FormationId) -> Result<Option<Claim>, Error> {
         match &*self.0 {
-            Hold::File(file) => file.claim_over(over),
-            Hold::Memory(held) => Ok(held.claim_over(over)),
-            Hold::Nothing => Ok(None),
+            Backend::File(file) => file.claim_over(over),
+            Backend::Memory(lock) => Ok(lock.claim_over(over)),
+            Backend::Disabled => Ok(None),
         }
     }
 
@@ -196,12 +198,12 @@ impl Host {
     /// When it cannot be noted; no other node may get the state then.
     pub fn share(&self) -> Result<(), Error> {
         match &*self.0 {
-            Hold::File(file) => file.share(),
-            Hold::Memory(held) => {
-                held.share();
+            Backend::File(file) => file.share(),
+            Backend::Memory(lock) => {
+                lock.share();
                 Ok(())
             }
-            Hold::Nothing => Ok(()),
+            Backend::Disabled => Ok(()),
         }
     }
 
@@ -209,16 +211,16 @@ impl Host {
     /// followed it.
     pub fn settle(&self, over: FormationId) {
         match &*self.0 {
-            Hold::File(file) => file.settle(over),
-            Hold::Memory(held) => held.settle(over),
-            Hold::Nothing => {}
+            Backend::File(file) => file.settle(over),
+            Backend::Memory(lock) => lock.settle(over),
+            Backend::Disabled => {}
         }
     }
 
     /// Makes the lock file young, and the claims that are still needed, which sweepers of temporary files then leave alone; to be
     /// done every few hours.
     pub fn renew(&self) {
-        if let Hold::File(file) = &*self.0
+        if let Backend::File(file) = &*self.0
             && let Err(error) = file.renew()
         {
             tracing::warn!(%error, "the lock file of this process could not be renewed");
@@ -227,17 +229,17 @@ impl Host {
 
     /// Creates the lock file and its folder again, if they were removed.
     pub(crate) fn repair(&self, is_durable: bool) -> Result<(), Error> {
-        if let Hold::File(file) = &*self.0 { file.repair(is_durable) } else { Ok(()) }
+        if let Backend::File(file) = &*self.0 { file.repair(is_durable) } else { Ok(()) }
     }
 
     /// Lets the lock go, once the node has stopped for good. One that the others have let go leaves
     /// no trace; one that may still be counted on, or went on alone and shared its state with no
     /// other node, is from now on known to be dead.
-    pub fn release(&self, is_let_go: bool) {
+    pub fn release(&self, is_leave_confirmed: bool) {
         match &*self.0 {
-            Hold::File(file) => file.release(is_let_go),
-            Hold::Memory(held) => held.release(is_let_go),
-            Hold::Nothing => {}
+            Backend::File(file) => file.release(is_leave_confirmed),
+            Backend::Memory(lock) => lock.release(is_leave_confirmed),
+            Backend::Disabled => {}
         }
     }
 }

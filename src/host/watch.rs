@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// How often is looked where nothing tells.
-const LOOK: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A watch over the processes of a host.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub struct Watch(Option<imp::Events>);
 
 impl Watch {
     /// Watches the lock files in `folder`.
-    pub(super) fn over(folder: &Path) -> Self {
+    pub(super) fn new(folder: &Path) -> Self {
         let events = imp::Events::of(folder);
         if let Err(error) = &events {
             tracing::debug!(%error, "the lock folder is looked at in intervals");
@@ -27,7 +27,7 @@ impl Watch {
     }
 
     /// A watch that only lets time pass.
-    pub(super) const fn by_time() -> Self {
+    pub(super) const fn polling() -> Self {
         Self(None)
     }
 
@@ -38,7 +38,7 @@ impl Watch {
     pub async fn changed(&self) {
         match &self.0 {
             Some(events) => events.next().await,
-            None => sleep(LOOK).await,
+            None => sleep(POLL_INTERVAL).await,
         }
     }
 }
@@ -52,10 +52,10 @@ mod imp {
     use tokio::net::unix::pipe::Receiver;
     use tokio::time::sleep;
 
-    use super::LOOK;
+    use super::POLL_INTERVAL;
 
     /// Space for some events; a name has 255 bytes at most.
-    const BUFFER: usize = 4096;
+    const BUFFER_LEN: usize = 4096;
 
     /// Events are read like the bytes of a pipe. What they say does not matter.
     #[derive(Debug)]
@@ -70,9 +70,9 @@ mod imp {
 
         pub(super) async fn next(&self) {
             if self.0.readable().await.is_err() {
-                return sleep(LOOK).await;
+                return sleep(POLL_INTERVAL).await;
             }
-            let mut buffer = [0; BUFFER];
+            let mut buffer = [0; BUFFER_LEN];
             while self.0.try_read(&mut buffer).is_ok_and(|count| count > 0) {}
         }
     }
@@ -106,14 +106,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_end_of_who_holds_a_file_is_told_and_no_look_at_it() {
+    async fn only_closing_a_writable_file_fires_an_event() {
         let folder = tempfile::tempdir().unwrap();
-        let held = File::create(folder.path().join("1.lock")).unwrap();
+        let lock_file = File::create(folder.path().join("1.lock")).unwrap();
         let events = imp::Events::of(folder.path()).unwrap();
         drop(File::open(folder.path().join("1.lock")).unwrap());
-        assert!(timeout(LOOK, events.next()).await.is_err());
-        drop(held);
+        assert!(timeout(POLL_INTERVAL, events.next()).await.is_err());
+        drop(lock_file);
         timeout(Duration::from_secs(30), events.next()).await.unwrap();
-        assert!(timeout(LOOK, events.next()).await.is_err(), "told once");
+        assert!(timeout(POLL_INTERVAL, events.next()).await.is_err(), "told once");
     }
 }

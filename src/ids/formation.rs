@@ -22,13 +22,13 @@ use serde::{Deserialize, Serialize};
 use super::Error;
 
 /// Marks a lineage that has a date, and a draw that has a branch.
-const MARK: u64 = 0xfff << 52;
+const TAG: u64 = 0xfff << 52;
 /// The bits of either that are random.
-const RANDOM: u64 = 0xffff;
+const RANDOM_MASK: u64 = 0xffff;
 /// Marks the lineage of a restored backup. It is so low that it ranks first in every release.
-const RESTORED: u64 = 1 << 43;
+const RESTORED_TAG: u64 = 1 << 43;
 /// The bits of its date.
-const RESTORED_DATE: u64 = (1 << 35) - 1;
+const RESTORED_DATE_MASK: u64 = (1 << 35) - 1;
 
 /// The incarnations that share one history, in which each has all that the one before had
 /// acknowledged.
@@ -88,27 +88,27 @@ impl FormationId {
 
     /// The same with its date, by which the older of two clusters is known. `now` is in milliseconds since 1970.
     pub(crate) fn founded(now: u64, draw: u64) -> Self {
-        let lineage = MARK | ((now / 125) << 16 & !MARK) | draw & RANDOM;
-        Self { lineage, epoch: 1, draw: unmarked(draw) }
+        let lineage = TAG | ((now / 125) << 16 & !TAG) | draw & RANDOM_MASK;
+        Self { lineage, epoch: 1, draw: untagged(draw) }
     }
 
     /// Returns the first incarnation of a cluster that begins with a backup. It outranks all that
     /// began before `now`.
     pub(crate) fn restored(now: u64, draw: u64) -> Self {
-        let lineage = RESTORED | (!(now / 125) & RESTORED_DATE) << 8 | draw & 0xff;
-        Self { lineage, epoch: 1, draw: unmarked(draw) }
+        let lineage = RESTORED_TAG | (!(now / 125) & RESTORED_DATE_MASK) << 8 | draw & 0xff;
+        Self { lineage, epoch: 1, draw: untagged(draw) }
     }
 
     pub(crate) const fn is_restored(self) -> bool {
-        self.lineage / RESTORED == 1
+        self.lineage / RESTORED_TAG == 1
     }
 
     /// Returns when the lineage began, in milliseconds since 1970, or zero if it has no date.
     pub(crate) const fn founded_at(self) -> u64 {
         if self.is_restored() {
-            (!(self.lineage >> 8) & RESTORED_DATE) * 125
-        } else if self.lineage & MARK == MARK {
-            ((self.lineage & !MARK) >> 16) * 125
+            (!(self.lineage >> 8) & RESTORED_DATE_MASK) * 125
+        } else if self.lineage & TAG == TAG {
+            ((self.lineage & !TAG) >> 16) * 125
         } else {
             0
         }
@@ -123,8 +123,8 @@ impl FormationId {
     #[must_use]
     pub fn next(self, draw: u64) -> Self {
         let draw = match self.branch().bits {
-            0 => unmarked(draw),
-            bits => bits | draw & RANDOM,
+            0 => untagged(draw),
+            bits => bits | draw & RANDOM_MASK,
         };
         Self { lineage: self.lineage, epoch: self.epoch.saturating_add(1), draw }
     }
@@ -133,13 +133,16 @@ impl FormationId {
     pub(crate) fn branch_off(self, survivors: usize, draw: u64) -> Self {
         let depth = self.branch().depth().saturating_add(1).min(0xfff);
         let survivors = u64::from(u8::try_from(survivors).unwrap_or(u8::MAX));
-        let draw = MARK | depth << 40 | survivors << 32 | draw & 0xffff_ffff;
+        let draw = TAG | depth << 40 | survivors << 32 | draw & 0xffff_ffff;
         Self { draw, ..self.next(0) }
     }
 
     pub(crate) const fn branch(self) -> Branch {
-        let has_branch = self.epoch > 1 && self.draw & MARK == MARK;
-        Branch { lineage: self.lineage, bits: if has_branch { self.draw & !RANDOM } else { 0 } }
+        let has_branch = self.epoch > 1 && self.draw & TAG == TAG;
+        Branch {
+            lineage: self.lineage,
+            bits: if has_branch { self.draw & !RANDOM_MASK } else { 0 },
+        }
     }
 
     /// Tells whether this one has all that `other` had acknowledged, which has ended.
@@ -174,8 +177,8 @@ impl FormationId {
 }
 
 /// A draw that names no branch.
-fn unmarked(draw: u64) -> u64 {
-    if draw & MARK == MARK { draw >> 1 } else { draw.max(1) }
+fn untagged(draw: u64) -> u64 {
+    if draw & TAG == TAG { draw >> 1 } else { draw.max(1) }
 }
 
 impl fmt::Display for FormationId {
@@ -188,16 +191,16 @@ impl FromStr for FormationId {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let hexadecimal = |part: &str| {
-            let is_whole = part.len() == 16 && part.bytes().all(|b| b.is_ascii_hexdigit());
-            is_whole.then(|| u64::from_str_radix(part, 16).ok()).flatten()
+        let parse_hex = |part: &str| {
+            let is_valid = part.len() == 16 && part.bytes().all(|b| b.is_ascii_hexdigit());
+            is_valid.then(|| u64::from_str_radix(part, 16).ok()).flatten()
         };
         let parse = || {
             let (lineage, rest) = text.split_once('.')?;
             let (epoch, draw) = rest.split_once('.')?;
             let is_decimal = epoch.bytes().all(|b| b.is_ascii_digit());
             let epoch = is_decimal.then(|| epoch.parse().ok()).flatten()?;
-            let parsed = Self { lineage: hexadecimal(lineage)?, epoch, draw: hexadecimal(draw)? };
+            let parsed = Self { lineage: parse_hex(lineage)?, epoch, draw: parse_hex(draw)? };
             (parsed.lineage > 0 && epoch > 0).then_some(parsed)
         };
         parse().ok_or_else(|| Error::Formation(text.to_owned()))
@@ -209,12 +212,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn formation_survives_its_text_form() {
+    fn formation_round_trips_through_text() {
         for formation in [FormationId::first(0), FormationId::first(7).next(u64::MAX)] {
             assert_eq!(formation.to_string().parse(), Ok(formation));
         }
-        let long = "0".repeat(16);
-        for wrong in ["", "1.1.1", &FormationId::NONE.to_string(), &format!("{long}.x.{long}")] {
+        let zeros = "0".repeat(16);
+        for wrong in ["", "1.1.1", &FormationId::NONE.to_string(), &format!("{zeros}.x.{zeros}")] {
             assert!(wrong.parse::<FormationId>().is_err(), "{wrong}");
         }
     }

@@ -30,8 +30,8 @@ impl NodeId {
     /// Makes an id from 64 random bits, of which 52 are kept; never zero.
     #[must_use]
     pub const fn from_random(bits: u64) -> Self {
-        let kept = bits & Self::MASK;
-        Self(if kept == 0 { 1 } else { kept })
+        let masked = bits & Self::MASK;
+        Self(if masked == 0 { 1 } else { masked })
     }
 
     /// Gives the id as a number below 2^52.
@@ -59,12 +59,12 @@ impl FromStr for NodeId {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let wrong = || Error::NodeId(text.to_owned());
+        let invalid = || Error::NodeId(text.to_owned());
         if text.len() != 13 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(wrong());
+            return Err(invalid());
         }
-        let number = u64::from_str_radix(text, 16).map_err(|_| wrong())?;
-        if number == 0 { Err(wrong()) } else { Ok(Self(number)) }
+        let number = u64::from_str_radix(text, 16).map_err(|_| invalid())?;
+        if number == 0 { Err(invalid()) } else { Ok(Self(number)) }
     }
 }
 
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_id_survives_its_text_form() {
+    fn node_id_round_trips_through_text() {
         for bits in [0, 1, 0xdead_beef, u64::MAX] {
             let id = NodeId::from_random(bits);
             assert_eq!(id.to_string().parse(), Ok(id));

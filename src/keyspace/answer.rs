@@ -7,14 +7,14 @@
 use std::ops::ControlFlow;
 
 use super::records::access::Reader;
-use super::records::removed::elements_of;
+use super::records::deferred_drop::elements_of;
 use crate::command::hyperloglog::HyperLogLogCommand;
 use crate::command::{
     Command, DatabaseCommand, Error, KeyCommand, ListCommand, Reply, SortCommand, StringCommand,
 };
 
 /// How many elements a piece of work looks at: some 20 µs.
-const PIECE: usize = 512;
+const STEP_ELEMENTS: usize = 512;
 
 /// How many elements the replies to requests that are answered together may have: over 1 GiB of memory. A pipeline or a
 /// transaction could ask for a large collection a thousand times.
@@ -36,7 +36,7 @@ pub struct Answer(State);
 #[derive(Debug)]
 enum State {
     Ready(Reply),
-    Gathering(Gathering),
+    Lazy(LazyReply),
     /// The replies of a transaction with all their elements, and the answers that are still to come, the next one last.
     Transaction {
         replies: Vec<Reply>,
@@ -46,7 +46,7 @@ enum State {
 }
 
 /// A reply that is put together from many elements.
-pub(super) struct Gathering {
+pub(super) struct LazyReply {
     /// One for each element that is looked at, with a reply if it belongs to the answer. An error among them is the answer.
     elements: Box<dyn Iterator<Item = Option<Reply>> + Send>,
     /// How many elements there are at least.
@@ -57,13 +57,13 @@ pub(super) struct Gathering {
     finish: fn(Vec<Reply>) -> Reply,
 }
 
-impl std::fmt::Debug for Gathering {
+impl std::fmt::Debug for LazyReply {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Gathering").field("replies", &self.replies.len()).finish_non_exhaustive()
     }
 }
 
-impl Gathering {
+impl LazyReply {
     pub(super) fn new(
         finish: fn(Vec<Reply>) -> Reply,
         elements: impl Iterator<Item = Option<Reply>> + Send + 'static,
@@ -73,26 +73,26 @@ impl Gathering {
     }
 
     /// The same where each element is more work, such as a look into several collections.
-    pub(super) fn weighing(self, weight: usize) -> Self {
+    pub(super) fn with_weight(self, weight: usize) -> Self {
         Self { weight, ..self }
     }
 
     /// The same where it is known how many replies there are, but not which elements have one.
-    pub(super) fn expecting(self, len: usize) -> Self {
+    pub(super) fn with_len(self, len: usize) -> Self {
         Self { len, ..self }
     }
 
     /// Does all that is left.
     pub(super) fn reply(mut self) -> Reply {
         loop {
-            match self.go_on(usize::MAX) {
+            match self.advance(usize::MAX) {
                 ControlFlow::Break(reply) => return reply,
                 ControlFlow::Continue(rest) => self = rest,
             }
         }
     }
 
-    fn go_on(mut self, steps: usize) -> ControlFlow<Reply, Self> {
+    fn advance(mut self, steps: usize) -> ControlFlow<Reply, Self> {
         if self.replies.is_empty() {
             self.replies.reserve_exact(self.len);
         }
@@ -112,8 +112,8 @@ impl Answer {
     pub fn go_on(self) -> ControlFlow<Reply, Self> {
         match self.0 {
             State::Ready(reply) => ControlFlow::Break(reply),
-            State::Gathering(gathering) => {
-                gathering.go_on(PIECE).map_continue(|rest| Self(State::Gathering(rest)))
+            State::Lazy(lazy) => {
+                lazy.advance(STEP_ELEMENTS).map_continue(|rest| Self(State::Lazy(rest)))
             }
             State::Transaction { mut replies, mut elements, mut rest } => {
                 match rest.pop().map(Self::go_on) {
@@ -134,7 +134,7 @@ impl Answer {
     pub fn elements(&self) -> usize {
         match &self.0 {
             State::Ready(reply) => elements_of(reply),
-            State::Gathering(gathering) => gathering.replies.len(),
+            State::Lazy(lazy) => lazy.replies.len(),
             State::Transaction { elements, rest, .. } => {
                 elements.saturating_add(rest.last().map_or(0, Self::elements))
             }
@@ -176,16 +176,16 @@ impl Reader<'_> {
     /// The answer to a command that does not write.
     pub(super) fn answer(&self, command: &Command) -> Answer {
         // Each of these has as many elements as the client likes.
-        let gathering = if let Command::Set(command) = command {
-            self.gather_set(command)
+        let lazy = if let Command::Set(command) = command {
+            self.lazy_set_reply(command)
         } else if let Command::Hash(command) = command {
-            self.gather_hash(command)
+            self.lazy_hash_reply(command)
         } else if let Command::SortedSet(command) = command {
-            self.gather_sorted_set(command)
+            self.lazy_sorted_set_reply(command)
         } else if let Command::Stream(command) = command {
-            self.gather_stream(command)
+            self.lazy_stream_reply(command)
         } else if let Command::Bits(command) = command {
-            self.gather_bits(command)
+            self.lazy_bits_reply(command)
         } else if let Command::Key(KeyCommand::Dump { key }) = command {
             Some(Ok(self.dump(key)))
         } else if let Command::Sort(SortCommand::Give { query }) = command {
@@ -206,13 +206,13 @@ impl Reader<'_> {
         } else {
             None
         };
-        match gathering {
+        match lazy {
             None => self.command(command).into(),
             Some(Err(error)) => Reply::Error(error).into(),
             // What is small is done with at once, so that a write does not find it shared.
-            Some(Ok(gathering)) => match gathering.go_on(PIECE) {
+            Some(Ok(lazy)) => match lazy.advance(STEP_ELEMENTS) {
                 ControlFlow::Break(reply) => reply.into(),
-                ControlFlow::Continue(rest) => Answer(State::Gathering(rest)),
+                ControlFlow::Continue(rest) => Answer(State::Lazy(rest)),
             },
         }
     }

@@ -52,7 +52,7 @@ impl Keyspace {
     }
 
     /// The error for a command that a replica does not take.
-    pub(super) fn refusal_of_replica(&self, command: &Command, effects: &Effects) -> Option<Error> {
+    pub(super) fn replica_error(&self, command: &Command, effects: &Effects) -> Option<Error> {
         if !self.is_replica() || effects.is_bridged || !command.is_write() {
             return None;
         }

@@ -10,7 +10,7 @@ use super::Keyspace;
 
 /// How many bytes the list of one entry takes at most, and what a key takes beside its own.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
-const KEY_COST: usize = 48;
+const KEY_OVERHEAD: usize = 48;
 
 /// What an entry has changed.
 #[derive(Debug, Default)]
@@ -22,34 +22,34 @@ pub(crate) struct Changes {
     pub(crate) is_all: bool,
     /// The position of the request that is applied now.
     pub(super) request: Option<usize>,
-    is_wanted: bool,
+    is_enabled: bool,
     bytes: usize,
 }
 
 impl Changes {
     #[inline]
-    pub(super) fn note(&mut self, key: &[u8]) {
-        if self.is_wanted && !self.is_all {
-            self.bytes = self.bytes.saturating_add(key.len()).saturating_add(KEY_COST);
+    pub(super) fn record(&mut self, key: &[u8]) {
+        if self.is_enabled && !self.is_all {
+            self.bytes = self.bytes.saturating_add(key.len()).saturating_add(KEY_OVERHEAD);
             self.is_all = self.bytes > BYTES_MAX;
             self.keys.push((self.request, Bytes::copy_from_slice(key)));
         }
     }
 
-    pub(super) const fn note_all(&mut self) {
-        self.is_all = self.is_wanted;
+    pub(super) const fn record_all(&mut self) {
+        self.is_all = self.is_enabled;
     }
 }
 
 impl Keyspace {
     /// Says that the next entry is a committed one, and whether its changes are wanted.
-    pub(crate) fn begin_committed(&mut self, are_changes_wanted: bool) {
-        self.changes = Changes { is_wanted: are_changes_wanted, ..Changes::default() };
-        self.eviction.is_ahead = false;
+    pub(crate) fn begin_committed(&mut self, track_changes: bool) {
+        self.changes = Changes { is_enabled: track_changes, ..Changes::default() };
+        self.eviction.is_speculative = false;
     }
 
     /// Takes the changes of the last entry, if they were wanted.
     pub(crate) fn take_changes(&mut self) -> Option<Changes> {
-        self.changes.is_wanted.then(|| std::mem::take(&mut self.changes))
+        self.changes.is_enabled.then(|| std::mem::take(&mut self.changes))
     }
 }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Keyspace;
-use super::cost::footprint::{CLAIM, Footprint, parts};
+use super::cost::footprint::{CLAIM_COST, Footprint, cost_of};
 use super::edits::{Item, Stamp, Tombstone};
 use crate::command::{ClaimCommand, Error, Reply};
 use crate::ids::{NodeId, SessionId};
@@ -51,18 +51,18 @@ impl Epochs {
 
 /// Whether a name has an owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Tenure {
+enum Ownership {
     Owned { session: SessionId, since: Timestamp },
     Vacant { until: Timestamp },
 }
 
 /// What is known of one name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Claimed {
+pub(super) struct ClaimRecord {
     pub(super) epoch: u64,
     /// The node of its owner, or of the last one.
     node: NodeId,
-    tenure: Tenure,
+    ownership: Ownership,
     pub(super) keep: Duration,
     /// How many owners have taken it since it was last saved or released.
     attempts: u8,
@@ -72,17 +72,17 @@ pub(super) struct Claimed {
     pub(super) stamp: Stamp,
 }
 
-impl Claimed {
+impl ClaimRecord {
     pub(super) fn saved_bytes(&self) -> usize {
         self.saved.as_ref().map_or(0, Bytes::len)
     }
 
     pub(super) fn footprint(&self, name: &[u8]) -> u64 {
-        parts(1, CLAIM, name.len().saturating_add(self.saved_bytes()))
+        cost_of(1, CLAIM_COST, name.len().saturating_add(self.saved_bytes()))
     }
 
     const fn session(&self) -> Option<SessionId> {
-        if let Tenure::Owned { session, .. } = self.tenure { Some(session) } else { None }
+        if let Ownership::Owned { session, .. } = self.ownership { Some(session) } else { None }
     }
 }
 
@@ -91,12 +91,12 @@ impl Claimed {
 pub struct Claims {
     pub(super) epochs: Epochs,
     /// Each with the number of its place in `vacant`.
-    names: BTreeMap<Bytes, (Claimed, u64)>,
+    names: BTreeMap<Bytes, (ClaimRecord, u64)>,
     owned: BTreeSet<(SessionId, Bytes)>,
     due: BTreeSet<(Timestamp, Bytes)>,
     /// Vacant names in the order in which this node saw them become so. The numbers are no part of the state.
     vacant: BTreeMap<u64, Bytes>,
-    vacated: u64,
+    last_vacancy: u64,
     bytes: u64,
 }
 
@@ -104,8 +104,8 @@ impl Claims {
     /// The session that owns a name, and its epoch.
     #[must_use]
     pub fn owner(&self, name: &[u8]) -> Option<(SessionId, u64)> {
-        let claimed = self.get(name)?;
-        Some((claimed.session()?, claimed.epoch))
+        let claim = self.get(name)?;
+        Some((claim.session()?, claim.epoch))
     }
 
     /// All later epochs are above this one.
@@ -119,19 +119,19 @@ impl Claims {
     }
 
     /// The names that a session owns.
-    pub(crate) fn of(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn owned_by(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
         let from = self.owned.range((session, Bytes::new())..);
         from.take_while(move |(owner, _)| *owner == session).map(|(_, name)| name)
     }
 
     /// Returns the names for which the end of `session` could count as a failure of their owner.
     pub(crate) fn on_probation(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
-        self.of(session).filter(|name| self.get(name).is_some_and(|it| it.attempts > 0))
+        self.owned_by(session).filter(|name| self.get(name).is_some_and(|it| it.attempts > 0))
     }
 
     /// The number of the last vacancy.
-    pub(crate) const fn vacated(&self) -> u64 {
-        self.vacated
+    pub(crate) const fn last_vacancy(&self) -> u64 {
+        self.last_vacancy
     }
 
     /// The names that are vacant still, with their numbers, from behind the number `after`.
@@ -151,58 +151,58 @@ impl Claims {
         self.owned.iter().map(|(session, _)| *session)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Claimed)> {
-        self.names.iter().map(|(name, (claimed, _))| (name, claimed))
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, &ClaimRecord)> {
+        self.names.iter().map(|(name, (claim, _))| (name, claim))
     }
 
-    pub(super) fn get(&self, name: &[u8]) -> Option<&Claimed> {
-        self.names.get(name).map(|(claimed, _)| claimed)
+    pub(super) fn get(&self, name: &[u8]) -> Option<&ClaimRecord> {
+        self.names.get(name).map(|(claim, _)| claim)
     }
 
     /// Takes a claim of a snapshot.
-    pub(super) fn restore(&mut self, name: Bytes, claimed: Claimed) -> Result<(), &'static str> {
-        let is_empty = claimed.session().is_none() && claimed.saved.is_none();
-        if is_empty || claimed.epoch > self.epochs.last || self.names.contains_key(&name) {
+    pub(super) fn restore(&mut self, name: Bytes, claim: ClaimRecord) -> Result<(), &'static str> {
+        let is_empty = claim.session().is_none() && claim.saved.is_none();
+        if is_empty || claim.epoch > self.epochs.last || self.names.contains_key(&name) {
             return Err("holds a claim that cannot be");
         }
-        self.insert(name, claimed);
+        self.insert(name, claim);
         Ok(())
     }
 
     /// Adds a name that is not there. A vacant one without a state is not kept.
-    fn insert(&mut self, name: Bytes, claimed: Claimed) {
-        match claimed.tenure {
-            Tenure::Owned { session, .. } => {
+    fn insert(&mut self, name: Bytes, claim: ClaimRecord) {
+        match claim.ownership {
+            Ownership::Owned { session, .. } => {
                 self.owned.insert((session, name.clone()));
             }
-            Tenure::Vacant { .. } if claimed.saved.is_none() => return,
-            Tenure::Vacant { until } => {
-                self.vacated = self.vacated.saturating_add(1);
-                self.vacant.insert(self.vacated, name.clone());
+            Ownership::Vacant { .. } if claim.saved.is_none() => return,
+            Ownership::Vacant { until } => {
+                self.last_vacancy = self.last_vacancy.saturating_add(1);
+                self.vacant.insert(self.last_vacancy, name.clone());
                 self.due.insert((until, name.clone()));
             }
         }
-        self.bytes = self.bytes.saturating_add(claimed.footprint(&name));
-        self.names.insert(name, (claimed, self.vacated));
+        self.bytes = self.bytes.saturating_add(claim.footprint(&name));
+        self.names.insert(name, (claim, self.last_vacancy));
     }
 
-    fn remove(&mut self, name: &[u8]) -> Option<(Bytes, Claimed)> {
-        let (name, (claimed, number)) = self.names.remove_entry(name)?;
-        match claimed.tenure {
-            Tenure::Owned { session, .. } => self.owned.remove(&(session, name.clone())),
-            Tenure::Vacant { until } => {
+    fn remove(&mut self, name: &[u8]) -> Option<(Bytes, ClaimRecord)> {
+        let (name, (claim, number)) = self.names.remove_entry(name)?;
+        match claim.ownership {
+            Ownership::Owned { session, .. } => self.owned.remove(&(session, name.clone())),
+            Ownership::Vacant { until } => {
                 self.vacant.remove(&number);
                 self.due.remove(&(until, name.clone()))
             }
         };
-        self.bytes = self.bytes.saturating_sub(claimed.footprint(&name));
-        Some((name, claimed))
+        self.bytes = self.bytes.saturating_sub(claim.footprint(&name));
+        Some((name, claim))
     }
 
-    fn change(&mut self, name: &[u8], change: impl FnOnce(&mut Claimed)) {
-        if let Some((name, mut claimed)) = self.remove(name) {
-            change(&mut claimed);
-            self.insert(name, claimed);
+    fn change(&mut self, name: &[u8], change: impl FnOnce(&mut ClaimRecord)) {
+        if let Some((name, mut claim)) = self.remove(name) {
+            change(&mut claim);
+            self.insert(name, claim);
         }
     }
 }
@@ -241,25 +241,25 @@ impl Keyspace {
         }
         let (now, changed) = (self.now, self.revision);
         if matches!(command, ClaimCommand::Finish { .. })
-            && let Some(claimed) = self.claims.get(name).filter(|it| it.saved.is_some())
+            && let Some(claim) = self.claims.get(name).filter(|it| it.saved.is_some())
         {
             let item = Item::Claim(Bytes::copy_from_slice(name));
-            let stamp = Stamp { changed, ..claimed.stamp };
-            self.edits.add_tombstone(Tombstone { item, stamp, identity: claimed.epoch });
+            let stamp = Stamp { changed, ..claim.stamp };
+            self.edits.add_tombstone(Tombstone { item, stamp, identity: claim.epoch });
         }
         let claims = Arc::make_mut(&mut self.claims);
-        claims.change(name, |claimed| {
-            claimed.attempts = 0;
+        claims.change(name, |claim| {
+            claim.attempts = 0;
             if let Some(state) = state {
                 // A copy, so that it does not keep the buffer of its whole entry.
-                claimed.saved = Some(Bytes::copy_from_slice(state));
-                claimed.stamp.changed = changed;
+                claim.saved = Some(Bytes::copy_from_slice(state));
+                claim.stamp.changed = changed;
             }
             if matches!(command, ClaimCommand::Finish { .. }) {
-                claimed.saved = None;
+                claim.saved = None;
             }
             if !matches!(command, ClaimCommand::Save { .. }) {
-                claimed.tenure = Tenure::Vacant { until: now.saturating_add(claimed.keep) };
+                claim.ownership = Ownership::Vacant { until: now.saturating_add(claim.keep) };
             }
         });
         Ok(Reply::Integer(1))
@@ -270,8 +270,8 @@ impl Keyspace {
         if size > limit {
             return Err(Error::TooLong { size, limit });
         }
-        let before = self.claims.get(name).map_or(0, Claimed::saved_bytes) as u64;
-        self.check_growth(Footprint { all: size.saturating_sub(before), reserved: 0 }, |it| it)
+        let before = self.claims.get(name).map_or(0, ClaimRecord::saved_bytes) as u64;
+        self.check_growth(Footprint { total: size.saturating_sub(before), reserved: 0 }, |it| it)
     }
 
     fn take_name(
@@ -282,47 +282,48 @@ impl Keyspace {
         keep: Duration,
     ) -> Result<Reply, Error> {
         match self.claims.get(name) {
-            Some(claimed) if claimed.session().is_some() => return Ok(Reply::Nil),
+            Some(claim) if claim.session().is_some() => return Ok(Reply::Nil),
             Some(_) => {}
             None => {
-                let needed = Footprint { all: parts(1, CLAIM, name.len()), reserved: 0 };
+                let needed = Footprint { total: cost_of(1, CLAIM_COST, name.len()), reserved: 0 };
                 self.check_growth(needed, |limit| limit)?;
             }
         }
-        let (now, clocks) = (self.now, self.clocks().both());
+        let (now, clocks) = (self.now, self.clocks().steady_and_unix());
         let claims = Arc::make_mut(&mut self.claims);
-        let before = claims.remove(name).map(|(_, claimed)| claimed);
+        let before = claims.remove(name).map(|(_, claim)| claim);
         let before =
-            before.filter(|it| matches!(it.tenure, Tenure::Vacant { until } if until > now));
-        let former = before.as_ref().map(|it| Reply::Integer(it.node.as_u64().cast_signed()));
-        let is_given_up = before.as_ref().is_some_and(|it| it.attempts >= FAILURES_MAX);
-        let before = before.filter(|_| !is_given_up);
+            before.filter(|it| matches!(it.ownership, Ownership::Vacant { until } if until > now));
+        let last_owner = before.as_ref().map(|it| Reply::Integer(it.node.as_u64().cast_signed()));
+        let is_discarded = before.as_ref().is_some_and(|it| it.attempts >= FAILURES_MAX);
+        let before = before.filter(|_| !is_discarded);
         let stamp = before.as_ref().map_or(Stamp::new(self.revision), |it| it.stamp);
         let (attempts, saved) = before.map_or((0, None), |it| (it.attempts + 1, it.saved));
         let epoch = claims.epochs.next(clocks);
         let reply = vec![
             Reply::Integer(epoch.cast_signed()),
             saved.clone().map_or(Reply::Nil, Reply::Bulk),
-            Reply::Integer(is_given_up.into()),
-            former.unwrap_or(Reply::Nil),
+            Reply::Integer(is_discarded.into()),
+            last_owner.unwrap_or(Reply::Nil),
         ];
-        let tenure = Tenure::Owned { session, since: now };
-        let claimed = Claimed { epoch, node, tenure, keep, attempts, saved, stamp };
-        claims.insert(Bytes::copy_from_slice(name), claimed);
+        let ownership = Ownership::Owned { session, since: now };
+        let claim = ClaimRecord { epoch, node, ownership, keep, attempts, saved, stamp };
+        claims.insert(Bytes::copy_from_slice(name), claim);
         Ok(Reply::Array(reply))
     }
 
     /// Frees the names of a session that has ended.
     pub(super) fn vacate_claims(&mut self, session: SessionId) {
-        let (names, now): (Vec<_>, _) = (self.claims.of(session).cloned().collect(), self.now);
+        let (names, now): (Vec<_>, _) =
+            (self.claims.owned_by(session).cloned().collect(), self.now);
         for name in names {
-            Arc::make_mut(&mut self.claims).change(&name, |claimed| {
-                if let Tenure::Owned { since, .. } = claimed.tenure
+            Arc::make_mut(&mut self.claims).change(&name, |claim| {
+                if let Ownership::Owned { since, .. } = claim.ownership
                     && since.saturating_add(PROBATION) <= now
                 {
-                    claimed.attempts = 0;
+                    claim.attempts = 0;
                 }
-                claimed.tenure = Tenure::Vacant { until: now.saturating_add(claimed.keep) };
+                claim.ownership = Ownership::Vacant { until: now.saturating_add(claim.keep) };
             });
         }
     }

@@ -13,7 +13,7 @@ use crate::command::{Command, Error, Level, Reply};
 
 /// The shared settings of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Shared {
+pub(crate) struct SharedSettings {
     /// What all nodes follow.
     pub(crate) in_effect: Settings,
     /// The last configuration that all members had. A value from a command lasts until its key changes here.
@@ -35,7 +35,7 @@ impl Keyspace {
     }
 
     /// The shared settings, once the log has them.
-    pub(crate) const fn shared(&self) -> Option<Shared> {
+    pub(crate) const fn shared(&self) -> Option<SharedSettings> {
         self.shared
     }
 
@@ -51,10 +51,10 @@ impl Keyspace {
         }
     }
 
-    pub(super) fn put_shared(&mut self, shared: Shared) {
+    pub(super) fn put_shared(&mut self, shared: SharedSettings) {
         self.limits = Limits { value_max: shared.in_effect.get(Setting::ValueMax) };
         self.shared = Some(shared);
-        self.follow_policy();
+        self.sync_access_stats();
     }
 
     /// Raises the level, and takes over each value that has changed in the configuration of all members.
@@ -67,7 +67,7 @@ impl Keyspace {
         });
         // Values from commands give way if they do not fit the new configuration.
         if let Some(in_effect) = [merged, configured].into_iter().find(|it| it.check().is_ok()) {
-            self.put_shared(Shared { in_effect, configured, capacity });
+            self.put_shared(SharedSettings { in_effect, configured, capacity });
         }
     }
 
@@ -83,7 +83,7 @@ impl Keyspace {
             // It counts only as a request of its own.
             ClusterCommand::Guard { .. } => Err(Error::Syntax),
             ClusterCommand::Used(keys) => {
-                self.hear_of_uses(keys);
+                self.merge_accesses(keys);
                 Ok(Reply::Ok)
             }
         }
@@ -93,22 +93,22 @@ impl Keyspace {
         let refused = |text: String| Error::Text(format!("ERR {text}").into());
         let before = self.shared.ok_or(Error::text("ERR only a cluster has shared settings"))?;
         let in_effect = before.in_effect.with(changes.iter().copied());
-        in_effect.check().map_err(|mistake| refused(mistake.to_string()))?;
-        let (wanted, most) = (in_effect.get(Setting::ValueMax), before.capacity.value_max);
-        if wanted > most.max(before.in_effect.get(Setting::ValueMax)) {
+        in_effect.check().map_err(|error| refused(error.to_string()))?;
+        let (requested, max) = (in_effect.get(Setting::ValueMax), before.capacity.value_max);
+        if requested > max.max(before.in_effect.get(Setting::ValueMax)) {
             return Err(refused(format!(
-                "cluster.value_max of {wanted} bytes exceeds the {most} bytes that the frames of all nodes carry; raise transport.frame_max on every node first"
+                "cluster.value_max of {requested} bytes exceeds the {max} bytes that the frames of all nodes carry; raise transport.frame_max on every node first"
             )));
         }
-        self.put_shared(Shared { in_effect, ..before });
+        self.put_shared(SharedSettings { in_effect, ..before });
         for (setting, _) in changes {
-            self.edits.note_change(Item::Setting(*setting), false, self.revision);
+            self.edits.record_change(Item::Setting(*setting), false, self.revision);
         }
         Ok(())
     }
 
     /// The error for a command above the level. A node checks this earlier; a script or a bare keyspace may not have.
-    pub(super) fn refusal_of_level(&self, command: &Command) -> Option<Error> {
+    pub(super) fn level_error(&self, command: &Command) -> Option<Error> {
         let (needed, level) = (command.level(), self.level);
         (needed > level).then(|| {
             let text = format!(

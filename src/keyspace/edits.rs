@@ -76,7 +76,7 @@ impl Edits {
         self.deleted.iter().chain(self.finished.iter())
     }
 
-    pub(super) fn note_change(&mut self, item: Item, is_new: bool, revision: u64) {
+    pub(super) fn record_change(&mut self, item: Item, is_new: bool, revision: u64) {
         let stamp = Arc::make_mut(&mut self.stamps).entry(item).or_default();
         *stamp = if is_new { Stamp::new(revision) } else { Stamp { changed: revision, ..*stamp } };
     }
@@ -90,7 +90,7 @@ impl Edits {
         list.push_back(tombstone);
     }
 
-    fn note_deletion(&mut self, item: Item, identity: u64, changed: u64) {
+    fn record_deletion(&mut self, item: Item, identity: u64, changed: u64) {
         let before = Arc::make_mut(&mut self.stamps).remove(&item).unwrap_or_default();
         self.add_tombstone(Tombstone { item, stamp: Stamp { changed, ..before }, identity });
     }
@@ -111,11 +111,11 @@ impl Keyspace {
         for (name, user) in &next.stored {
             let before = self.users.get(name);
             if before.is_none_or(|before| before.version != user.version) {
-                self.edits.note_change(Item::User(name.clone()), before.is_none(), self.revision);
+                self.edits.record_change(Item::User(name.clone()), before.is_none(), self.revision);
             }
         }
         for (name, user) in self.users.stored.iter().filter(|(name, _)| next.get(name).is_none()) {
-            self.edits.note_deletion(Item::User(name.clone()), user.id, self.revision);
+            self.edits.record_deletion(Item::User(name.clone()), user.id, self.revision);
         }
         self.users = Arc::new(next);
     }
@@ -125,13 +125,13 @@ impl Keyspace {
             let before = self.libraries.get(&library.name);
             if before.is_none_or(|before| !std::ptr::eq(before, library)) {
                 let item = Item::Library(library.name.clone());
-                self.edits.note_change(item, before.is_none(), self.revision);
+                self.edits.record_change(item, before.is_none(), self.revision);
             }
         }
         for library in self.libraries.iter().filter(|library| next.get(&library.name).is_none()) {
             // A copy, so that the tombstone does not keep the code in memory.
             let item = Item::Library(Bytes::copy_from_slice(&library.name));
-            self.edits.note_deletion(item, hash_of(&library.code), self.revision);
+            self.edits.record_deletion(item, hash_of(&library.code), self.revision);
         }
         self.libraries = next;
     }

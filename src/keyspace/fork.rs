@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::notifications::Notifications;
-use super::records::removed::Removed;
+use super::records::deferred_drop::Removed;
 use super::records::shards::Database;
 use super::{Changes, Grown, Keyspace};
 
@@ -37,8 +37,8 @@ impl Keyspace {
             bridge: self.bridge.clone(),
             notifications: Notifications::default(),
             removed: Removed::default(),
-            elements: 0,
-            grown: Grown::default(),
+            reply_elements: 0,
+            grown_streams: Grown::default(),
             allowance: self.allowance,
             changes: Changes::default(),
             eviction: self.eviction.fork(),

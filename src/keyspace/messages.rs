@@ -32,7 +32,7 @@ impl MessageCount {
 
 /// A message of the entry that was applied last.
 #[derive(Debug)]
-pub(crate) struct Published {
+pub(crate) struct LoggedMessage {
     /// How many keyspace notifications of the entry come before it.
     pub(crate) after: usize,
     pub(crate) message: Message,
@@ -52,7 +52,7 @@ impl Keyspace {
     }
 
     /// Takes the messages of the last entry.
-    pub(crate) fn take_published(&mut self) -> Vec<Published> {
+    pub(crate) fn take_published(&mut self) -> Vec<LoggedMessage> {
         self.notifications.take_published()
     }
 }

@@ -31,9 +31,9 @@ mod session;
 mod sets;
 mod snapshot;
 mod sorted_sets;
+mod stats;
 mod streams;
 mod strings;
-mod tally;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -46,42 +46,42 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use self::answer::{Answer, ELEMENTS_MAX, too_many_elements};
-use self::bound::stakes::Bound;
-pub use self::bound::taken::{Left, Owner, Taken, TakenWhat};
+pub use self::bound::released::{Left, Owner, Taken, TakenWhat};
+use self::bound::stakes::StakeTable;
 pub(crate) use self::changes::Changes;
 pub use self::claims::Claims;
 pub(crate) use self::claims::FAILURES_MAX;
-pub(crate) use self::cluster::Shared;
+pub(crate) use self::cluster::SharedSettings;
 pub(crate) use self::cost::footprint::{AllKeys, KeySize, is_reserved};
 use self::cost::quota::Allowance;
 pub use self::cost::quota::Usage;
 use self::eviction::Eviction;
-use self::lua::interpreter::Rehearsal;
+use self::lua::interpreter::SpeculativeRun;
 pub use self::lua::interpreter::{Calls, Interpreter, ScriptLimits, Stopped};
 pub(crate) use self::lua::libraries::Libraries;
-pub use self::lua::rehearsal::Rehearsed;
+pub use self::lua::speculative_run::Rehearsed;
 use self::lua::store::ScriptStore;
-pub(crate) use self::messages::{MessageCount, Published};
+pub(crate) use self::messages::{LoggedMessage, MessageCount};
 use self::notifications::Notifications;
 pub use self::notifications::{Flags, Notification, UnknownFlag, What};
 pub use self::read::Seen;
 use self::records::access::Writer;
+pub use self::records::deferred_drop::Removed;
+use self::records::deferred_drop::elements_of;
 use self::records::deletions::Deletions;
-pub use self::records::removed::Removed;
-use self::records::removed::elements_of;
 use self::records::shards::Database;
 use self::records::value::Record;
 pub use self::session::Session;
-use self::session::{Served, Sessions, Verdict};
+use self::session::{SerialStatus, ServedWait, Sessions};
 pub use self::snapshot::Snapshot;
-pub(crate) use self::snapshot::changes::Change;
+pub(crate) use self::snapshot::diff::Change;
 pub(crate) use self::snapshot::merge;
 pub use self::snapshot::restore::{Error, Restore};
-pub use self::streams::grown::Grown;
-pub(crate) use self::tally::Tally;
+pub(crate) use self::stats::KeyStats;
+pub use self::streams::appended::Grown;
 use self::users::Guard;
 pub(crate) use self::users::Users;
-use self::waits::unconfirmed::AllUnconfirmed;
+use self::waits::unconfirmed::UnconfirmedByWait;
 use self::waits::wait::Waits;
 use crate::command::bridge::BridgeMark;
 use crate::command::entry::{Binding, DATABASES};
@@ -108,7 +108,7 @@ impl Default for Limits {
 #[derive(Debug)]
 pub struct Keyspace {
     level: Level,
-    shared: Option<Shared>,
+    shared: Option<SharedSettings>,
     /// The flags of keyspace notifications for all nodes, and the revision at which they were set.
     notify: Option<(u16, u64)>,
     /// From `shared`, once the log has settings.
@@ -120,11 +120,11 @@ pub struct Keyspace {
     /// Grows by one with each operation; what `WATCH` compares and what seeds random answers.
     revision: u64,
     databases: Vec<Database>,
-    bound: Bound,
+    bound: StakeTable,
     deletions: Deletions,
     sessions: Sessions,
     waits: Waits,
-    unconfirmed: AllUnconfirmed,
+    unconfirmed: UnconfirmedByWait,
     scripts: ScriptStore,
     libraries: Libraries,
     messages: MessageCount,
@@ -136,9 +136,9 @@ pub struct Keyspace {
     /// What it has removed, as far as that is large. No part of the state.
     removed: Removed,
     /// How many elements the replies to its reads have. No part of the state.
-    elements: usize,
+    reply_elements: usize,
     /// The streams to which it has added something. No part of the state.
-    grown: Grown,
+    grown_streams: Grown,
     /// How far the current operation may grow the state. No part of the state.
     allowance: Allowance,
     /// The keys that it has changed. No part of the state.
@@ -177,7 +177,7 @@ struct Effects {
     served: Vec<(WaitId, Reply)>,
     taken: Vec<(Owner, Vec<Taken>)>,
     /// Runs scripts, where an entry is tried before it is logged.
-    rehearsal: Option<Rehearsal>,
+    speculative_run: Option<SpeculativeRun>,
     /// Whether a step of the bridge is being applied.
     is_bridged: bool,
     /// For which user the current request runs.
@@ -252,11 +252,11 @@ impl Keyspace {
             offset: None,
             revision: 0,
             databases: (0..DATABASES).map(|_| Database::default()).collect(),
-            bound: Bound::default(),
+            bound: StakeTable::default(),
             deletions: Deletions::default(),
             sessions: Sessions::new(),
             waits: Waits::default(),
-            unconfirmed: AllUnconfirmed::new(),
+            unconfirmed: UnconfirmedByWait::new(),
             scripts: ScriptStore::default(),
             libraries: Libraries::default(),
             messages: MessageCount::default(),
@@ -265,8 +265,8 @@ impl Keyspace {
             bridge: None,
             notifications: Notifications::default(),
             removed: Removed::default(),
-            elements: 0,
-            grown: Grown::default(),
+            reply_elements: 0,
+            grown_streams: Grown::default(),
             allowance: Allowance::Limit,
             changes: Changes::default(),
             eviction: Eviction::default(),
@@ -301,7 +301,8 @@ impl Keyspace {
     #[must_use]
     pub fn kinds(&self) -> BTreeMap<&'static str, usize> {
         let mut kinds = BTreeMap::new();
-        for (kind, count) in self.databases.iter().flat_map(|database| database.census.iter()) {
+        for (kind, count) in self.databases.iter().flat_map(|database| database.type_counts.iter())
+        {
             let sum: &mut usize = kinds.entry(kind).or_default();
             *sum = sum.saturating_add(count);
         }
@@ -342,18 +343,20 @@ impl Keyspace {
     fn apply_with(&mut self, index: u64, entry: &Entry, effects: &mut Effects) -> Outcome {
         self.now = self.now.max(entry.at);
         self.take_published();
-        (self.removed, self.grown, self.elements) = (Removed::default(), Grown::default(), 0);
-        self.remove_due();
+        (self.removed, self.grown_streams, self.reply_elements) =
+            (Removed::default(), Grown::default(), 0);
+        self.remove_expired();
         let event = match &entry.action {
             Action::Open { nonce, node, placement } => {
-                let twin = self.sessions.iter().find(|(_, open)| open.node == *node);
-                let twin = twin.map(|(id, open)| (*id, open.nonce));
-                let known = twin.filter(|(_, drawn)| drawn == nonce).map(|(id, _)| id);
-                let replaced = if known.is_some() { None } else { twin.map(|(id, _)| id) };
+                let existing = self.sessions.iter().find(|(_, open)| open.node == *node);
+                let existing = existing.map(|(id, open)| (*id, open.nonce));
+                let retried =
+                    existing.filter(|(_, old_nonce)| old_nonce == nonce).map(|(id, _)| id);
+                let replaced = if retried.is_some() { None } else { existing.map(|(id, _)| id) };
                 if let Some(earlier) = replaced {
                     self.end_session(earlier, effects);
                 }
-                let session = known.unwrap_or(SessionId(index));
+                let session = retried.unwrap_or(SessionId(index));
                 self.sessions
                     .entry(session)
                     .or_insert_with(|| Session::new(*node, placement.clone(), *nonce));
@@ -388,7 +391,7 @@ impl Keyspace {
         for (wait, reply) in &effects.served {
             if let Some(session) = self.sessions.get_mut(&wait.session) {
                 let (after, reply) = (session.last_serial(), reply.clone());
-                session.keep_served(Served { wait: *wait, after, reply });
+                session.cache_served(ServedWait { wait: *wait, after, reply });
             }
         }
         let notifications = self.notifications.take();
@@ -403,7 +406,7 @@ impl Keyspace {
         self.waits.remove_session(session);
         self.release_session(session, effects);
         self.vacate_claims(session);
-        self.give_back_session(session);
+        self.requeue_session(session);
         self.serve_waits(&mut effects.served);
         Some(ended)
     }
@@ -422,14 +425,15 @@ impl Keyspace {
     pub fn apply_request(&mut self, at: Timestamp, request: &Request) -> Reply {
         self.now = self.now.max(at);
         self.take_published();
-        (self.removed, self.grown, self.elements) = (Removed::default(), Grown::default(), 0);
-        self.remove_due();
+        (self.removed, self.grown_streams, self.reply_elements) =
+            (Removed::default(), Grown::default(), 0);
+        self.remove_expired();
         self.request_within_limit(None, request, &mut Effects::default())
     }
 
     /// Takes the streams that have grown by the last entry of the log.
     pub fn take_grown(&mut self) -> Grown {
-        std::mem::take(&mut self.grown)
+        std::mem::take(&mut self.grown_streams)
     }
 
     /// Takes what [`Keyspace::apply_request`] has noted.
@@ -448,18 +452,18 @@ impl Keyspace {
         let Some(open) = self.sessions.get_mut(&session) else {
             return Event::NoSession { session, serial };
         };
-        let replies = match open.judge(serial, acknowledged, &mut self.removed) {
-            Verdict::Stale => return Event::Stale { session, serial },
-            Verdict::Gap => return Event::Gap { session, serial },
-            Verdict::Repeat(replies) => replies,
-            Verdict::Apply => {
-                let apply = |(place, request)| {
-                    self.changes.request = Some(place);
+        let replies = match open.check_serial(serial, acknowledged, &mut self.removed) {
+            SerialStatus::Stale => return Event::Stale { session, serial },
+            SerialStatus::Gap => return Event::Gap { session, serial },
+            SerialStatus::Repeat(replies) => replies,
+            SerialStatus::Apply => {
+                let apply = |(position, request)| {
+                    self.changes.request = Some(position);
                     self.request_within_limit(Some(session), request, effects)
                 };
                 let replies: Arc<[Reply]> = requests.iter().enumerate().map(apply).collect();
                 if let Some(open) = self.sessions.get_mut(&session) {
-                    open.keep(serial, Arc::clone(&replies));
+                    open.cache_replies(serial, Arc::clone(&replies));
                 }
                 replies
             }
@@ -489,7 +493,7 @@ impl Keyspace {
                 if let Err(error) = self.check_transaction(operations) {
                     return error.into();
                 }
-                self.allowing(Allowance::Admitted, |state| {
+                self.with_allowance(Allowance::Admitted, |state| {
                     let apply = |operation| state.operation(session, None, operation, effects);
                     Reply::Array(operations.iter().map(apply).collect())
                 })
@@ -510,15 +514,13 @@ impl Keyspace {
         if usize::from(operation.database) >= self.databases.len() {
             return crate::command::Error::DatabaseOutOfRange.into();
         }
-        let counts = !operation.command.is_write() || operation.command.gives_entries();
-        if counts && self.elements > ELEMENTS_MAX {
+        let is_counted = !operation.command.is_write() || operation.command.gives_entries();
+        if is_counted && self.reply_elements > ELEMENTS_MAX {
             return too_many_elements();
         }
         self.revision = self.revision.saturating_add(1);
-        let refusal = self.refusal_of_level(&operation.command);
-        if let Some(error) =
-            refusal.or_else(|| self.refusal_of_replica(&operation.command, effects))
-        {
+        let refusal = self.level_error(&operation.command);
+        if let Some(error) = refusal.or_else(|| self.replica_error(&operation.command, effects)) {
             return error.into();
         }
         let owner = session.and_then(|session| match operation.binding {
@@ -529,11 +531,11 @@ impl Keyspace {
         let mut writer =
             Writer { keyspace: self, database: operation.database, session, owner, waiter };
         let reply = writer.command(&operation.command, effects);
-        if counts {
-            self.elements = self.elements.saturating_add(elements_of(&reply));
+        if is_counted {
+            self.reply_elements = self.reply_elements.saturating_add(elements_of(&reply));
             // A dump or a list of libraries is one large text that no key holds.
             if matches!(operation.command, Command::Script(ScriptCommand::Function(_))) {
-                self.elements = self.elements.saturating_add(reply.size() / 32);
+                self.reply_elements = self.reply_elements.saturating_add(reply.size() / 32);
             }
         }
         reply
@@ -541,15 +543,15 @@ impl Keyspace {
 
     fn is_any_changed(&self, watched: &[Watched]) -> bool {
         watched.iter().any(|Watched { database, key, revision }| {
-            let Some(home) = self.databases.get(usize::from(*database)) else {
+            let Some(db) = self.databases.get(usize::from(*database)) else {
                 return false;
             };
-            match home.get(key) {
+            match db.get(key) {
                 Some(record) if self.is_live(record) => {
-                    record.revision.max(home.swapped) > *revision
+                    record.revision.max(db.swap_revision) > *revision
                 }
                 Some(_due) => true,
-                None => self.deletions.may_be_since(*database, key, *revision),
+                None => self.deletions.maybe_deleted_since(*database, key, *revision),
             }
         })
     }
@@ -564,12 +566,12 @@ impl Keyspace {
     fn take(&mut self, database: u8, key: &[u8]) -> Option<Record> {
         let record = self.databases.get_mut(usize::from(database))?.remove(key)?;
         self.bound.detach(database, key);
-        self.changes.note(key);
-        self.forget_use(database, key);
-        self.deletions.note(database, key, self.revision);
+        self.changes.record(key);
+        self.forget_access(database, key);
+        self.deletions.record(database, key, self.revision);
         self.waits.mark_gone(database, key);
         if !self.is_live(&record) {
-            self.notifications.note(database, &Bytes::copy_from_slice(key), What::Expired);
+            self.notifications.emit(database, &Bytes::copy_from_slice(key), What::Expired);
         }
         Some(record)
     }

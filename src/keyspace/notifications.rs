@@ -12,7 +12,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Left, Published, Taken, TakenWhat, Tally};
+use super::{KeyStats, Left, LoggedMessage, Taken, TakenWhat};
 use crate::command::reply::Message;
 
 /// Which events are told, and on which channels: the letters of Redis' `notify-keyspace-events`.
@@ -126,8 +126,8 @@ impl fmt::Display for Flags {
             f.write_str("A")?;
         }
         for letter in LETTERS {
-            let is_told = is_all && ALL & bit(*letter) != 0;
-            if self.0 & bit(*letter) != 0 && !is_told {
+            let is_implied = is_all && ALL & bit(*letter) != 0;
+            if self.0 & bit(*letter) != 0 && !is_implied {
                 write!(f, "{}", char::from(*letter))?;
             }
         }
@@ -318,9 +318,9 @@ impl Notification {
 pub(super) struct Notifications {
     /// What is noted; nothing when no channel would tell it.
     flags: Flags,
-    noted: Vec<Notification>,
-    published: Vec<Published>,
-    pub(super) tally: Tally,
+    pending: Vec<Notification>,
+    published: Vec<LoggedMessage>,
+    pub(super) stats: KeyStats,
 }
 
 impl Notifications {
@@ -330,22 +330,22 @@ impl Notifications {
     }
 
     /// Tells whether this event is noted, for what must be looked up to note it.
-    pub(super) const fn wants(&self, what: What) -> bool {
+    pub(super) const fn is_enabled(&self, what: What) -> bool {
         self.flags.0 & what.bit() != 0
     }
 
     /// Notes an event, if it is wanted.
     #[inline]
-    pub(super) fn note(&mut self, database: u8, key: &Bytes, what: What) {
-        self.tally.expired += u64::from(what == What::Expired);
-        if self.flags.0 != 0 && self.wants(what) {
-            self.noted.push(Notification { database, key: key.clone(), what });
+    pub(super) fn emit(&mut self, database: u8, key: &Bytes, what: What) {
+        self.stats.expired += u64::from(what == What::Expired);
+        if self.flags.0 != 0 && self.is_enabled(what) {
+            self.pending.push(Notification { database, key: key.clone(), what });
         }
     }
 
     /// Notes what happened when bound state was taken. What happened to one key several times is noted once, as after one
     /// command; a key of which nothing is left was deleted.
-    pub(super) fn note_taken<'a>(&mut self, taken: impl IntoIterator<Item = &'a Taken>) {
+    pub(super) fn emit_released<'a>(&mut self, taken: impl IntoIterator<Item = &'a Taken>) {
         if self.flags.0 == 0 {
             return;
         }
@@ -366,7 +366,7 @@ impl Notifications {
             };
             for what in part.into_iter().chain(whole) {
                 if seen.insert((*database, key, what)) {
-                    self.note(*database, key, what);
+                    self.emit(*database, key, what);
                 }
             }
         }
@@ -374,16 +374,16 @@ impl Notifications {
 
     /// Notes a message, behind the events so far.
     pub(super) fn publish(&mut self, message: Message) {
-        self.published.push(Published { after: self.noted.len(), message });
+        self.published.push(LoggedMessage { after: self.pending.len(), message });
     }
 
-    pub(super) fn take_published(&mut self) -> Vec<Published> {
+    pub(super) fn take_published(&mut self) -> Vec<LoggedMessage> {
         std::mem::take(&mut self.published)
     }
 
     /// Takes what was noted.
     pub(super) fn take(&mut self) -> Vec<Notification> {
-        std::mem::take(&mut self.noted)
+        std::mem::take(&mut self.pending)
     }
 }
 
@@ -392,8 +392,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_are_read_and_told_as_redis_does() {
-        for (text, told) in [
+    fn flags_parse_and_print_as_in_redis() {
+        for (text, printed) in [
             ("", ""),
             ("KEA", "AKE"),
             ("Kg$lshzxetd", "AK"),
@@ -402,24 +402,24 @@ mod tests {
             ("AKEmn", "AKEmn"),
             ("KKK", "K"),
         ] {
-            assert_eq!(text.parse::<Flags>().unwrap().to_string(), told);
+            assert_eq!(text.parse::<Flags>().unwrap().to_string(), printed);
         }
         let refused = "KEq".parse::<Flags>().unwrap_err();
         assert_eq!(refused.to_string(), "'KEq' has letters other than KEg$lshzxetdmnA");
     }
 
     #[test]
-    fn nothing_is_noted_without_a_channel_or_a_letter() {
+    fn nothing_is_recorded_without_a_channel_and_an_event_class() {
         for text in ["", "K", "E", "KE", "A", "g$lshxnm", "Kg", "KEA", "En"] {
             let flags: Flags = text.parse().unwrap();
             let mut notifications = Notifications::default();
             notifications.set_flags(flags);
             for what in What::ALL {
-                notifications.note(0, &"k".into(), *what);
+                notifications.emit(0, &"k".into(), *what);
             }
-            let noted = notifications.take();
-            assert_eq!(noted.is_empty(), !flags.is_any(), "{text}");
-            assert!(noted.iter().all(|notification| notification.is_in(flags)));
+            let events = notifications.take();
+            assert_eq!(events.is_empty(), !flags.is_any(), "{text}");
+            assert!(events.iter().all(|notification| notification.is_in(flags)));
             assert!(notifications.take().is_empty(), "they are given once");
         }
     }
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_is_noted_once_for_each_key_and_kind() {
+    fn released_state_emits_one_event_per_key_and_kind() {
         let taken =
             |key: &str, what, left| Taken { database: 0, key: key.to_owned().into(), what, left };
         let field =
@@ -450,11 +450,11 @@ mod tests {
             taken("g", TakenWhat::FieldShare { field: "f".into(), amount: 1 }, Left::Less),
         ];
         let mut notifications = Notifications::default();
-        notifications.note_taken(&all);
+        notifications.emit_released(&all);
         assert!(notifications.take().is_empty());
         notifications.set_flags("KA".parse().unwrap());
-        notifications.note_taken(&all);
-        let told = notifications.take().into_iter().map(|notification| {
+        notifications.emit_released(&all);
+        let events = notifications.take().into_iter().map(|notification| {
             let Notification { key, what, .. } = notification;
             format!("{} {}", what.name(), String::from_utf8_lossy(&key))
         });
@@ -469,6 +469,6 @@ mod tests {
             "del o",
             "hincrby g",
         ];
-        assert_eq!(told.collect::<Vec<_>>(), expected);
+        assert_eq!(events.collect::<Vec<_>>(), expected);
     }
 }

@@ -32,8 +32,8 @@ impl Random {
 impl Reader<'_> {
     /// The generator of a read: another one whenever the state or the clock has moved, and for each read outside the log.
     pub(crate) fn random(&self) -> Random {
-        let own = self.notes.map_or(0, |notes| notes.rng_seed);
-        Random::new(self.keyspace.revision ^ self.at.as_millis().rotate_left(32) ^ own)
+        let read_seed = self.context.map_or(0, |context| context.rng_seed);
+        Random::new(self.keyspace.revision ^ self.at.as_millis().rotate_left(32) ^ read_seed)
     }
 }
 
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn draws_are_pinned_and_spread() {
+    fn output_is_stable_and_uniform() {
         let mut random = Random::new(0);
         assert_eq!(
             random.bits(),

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::answer::Answer;
-use super::eviction::uses::is_use;
+use super::eviction::access_stats::is_access;
 use super::expiry::deadline::Clocks;
 use super::hashes::fields::Hash;
 use super::random::Random;
-use super::records::access::{Notes, Reader};
+use super::records::access::{ReadContext, Reader};
 use super::records::value::Collection as _;
-use super::{Keyspace, Notification, Tally, What};
+use super::{KeyStats, Keyspace, Notification, What};
 use crate::command::{Command, Operation, Reply, Request};
 use crate::time::Timestamp;
 
@@ -38,12 +38,17 @@ impl Keyspace {
         self.answer_one(at, operation, None).reply()
     }
 
-    fn answer_one(&self, at: Timestamp, operation: &Operation, notes: Option<&Notes>) -> Answer {
+    fn answer_one(
+        &self,
+        at: Timestamp,
+        operation: &Operation,
+        context: Option<&ReadContext>,
+    ) -> Answer {
         let (database, at) = (operation.database, at.max(self.now));
         if usize::from(operation.database) >= self.databases.len() {
             return Reply::from(crate::command::Error::DatabaseOutOfRange).into();
         }
-        Reader { keyspace: self, database, at, notes }.answer(&operation.command)
+        Reader { keyspace: self, database, at, context }.answer(&operation.command)
     }
 
     /// Answers a transaction that does not write, all of it from one state. Each key that a read looks for and does not
@@ -56,8 +61,8 @@ impl Keyspace {
     ) -> Reply {
         let mut seen = Seen { misses: misses.is_some().then(Vec::new), is_overdue: false };
         let answer = self.answer(at, request, &mut seen);
-        if let Some((misses, found)) = misses.zip(seen.misses) {
-            misses.extend(found);
+        if let Some((misses, new_misses)) = misses.zip(seen.misses) {
+            misses.extend(new_misses);
         }
         answer.reply()
     }
@@ -77,7 +82,7 @@ impl Keyspace {
         seen: &mut Seen,
         rng_seed: u64,
     ) -> Answer {
-        self.answer_counted(at, request, seen, rng_seed, &mut Tally::default())
+        self.answer_counted(at, request, seen, rng_seed, &mut KeyStats::default())
     }
 
     /// The same, and adds its hits and misses to `tally`.
@@ -87,18 +92,18 @@ impl Keyspace {
         request: &Request,
         seen: &mut Seen,
         rng_seed: u64,
-        tally: &mut Tally,
+        stats: &mut KeyStats,
     ) -> Answer {
         let mut random = Random::new(rng_seed);
         let mut read = |operation: &Operation| {
-            let is_wanted = seen.misses.is_some();
-            let (misses, rng_seed) = (is_wanted.then(RefCell::default), random.bits());
-            let is_use = is_use(&operation.command);
-            let notes = Notes { misses, rng_seed, is_use, ..Notes::default() };
-            let answer = self.answer_one(at, operation, Some(&notes));
-            seen.is_overdue |= notes.is_overdue.get();
-            *tally += notes.tally.get();
-            if let Some((misses, missed)) = seen.misses.as_mut().zip(notes.misses) {
+            let wants_misses = seen.misses.is_some();
+            let (misses, rng_seed) = (wants_misses.then(RefCell::default), random.bits());
+            let is_access = is_access(&operation.command);
+            let context = ReadContext { misses, rng_seed, is_access, ..ReadContext::default() };
+            let answer = self.answer_one(at, operation, Some(&context));
+            seen.is_overdue |= context.is_overdue.get();
+            *stats += context.stats.get();
+            if let Some((misses, missed)) = seen.misses.as_mut().zip(context.misses) {
                 let (database, what) = (operation.database, What::Miss);
                 let missed = missed.into_inner().into_iter();
                 misses.extend(missed.map(|key| Notification { database, key, what }));
@@ -117,7 +122,7 @@ impl Keyspace {
     }
 
     /// Gives a hash to be read after the state's lock is given back. None if the key holds no hash, or it or a field has a deadline.
-    pub(crate) fn lasting_hash(&self, database: u8, key: &[u8]) -> Option<Arc<Hash>> {
+    pub(crate) fn persistent_hash(&self, database: u8, key: &[u8]) -> Option<Arc<Hash>> {
         let record = self.databases.get(usize::from(database))?.get(key)?;
         let hash = Hash::shared(&record.value)?;
         (record.deadline().is_none() && !hash.has_deadlines()).then(|| Arc::clone(hash))
@@ -128,8 +133,8 @@ impl Keyspace {
     #[must_use]
     pub fn has_overdue(&self, at: Timestamp, database: u8, keys: &[Bytes]) -> bool {
         let clocks = Clocks { steady: at.max(self.now), ..self.clocks() };
-        let home = self.databases.get(usize::from(database));
-        let records = keys.iter().filter_map(|key| home?.get(key));
+        let db = self.databases.get(usize::from(database));
+        let records = keys.iter().filter_map(|key| db?.get(key));
         let mut deadlines = records.flat_map(|record| {
             record.deadline().into_iter().chain(record.value.first_due().into_iter().flatten())
         });

@@ -12,7 +12,7 @@ use crate::command::Reply;
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
 
 /// The most batches whose replies are kept for one session. A node has fewer in flight.
-pub(crate) const KEPT_MAX: usize = 1024;
+pub(crate) const CACHED_MAX: usize = 1024;
 
 /// One live process start.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,16 +24,16 @@ pub struct Session {
     /// What the node drew when it opened the session; a repeated opening is recognised by it.
     pub(crate) nonce: u64,
     /// The last serial that was applied.
-    last: u64,
+    last_serial: u64,
     replies: VecDeque<(u64, Arc<[Reply]>)>,
     /// Waits that were served, the oldest first.
-    served: VecDeque<Served>,
+    served: VecDeque<ServedWait>,
 }
 
 /// A wait that was served. Its node applies entries in their order: when it acknowledges a serial that was applied later, it
 /// has seen this too.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Served {
+pub(crate) struct ServedWait {
     pub(crate) wait: WaitId,
     /// The last serial of the session when the wait was served.
     pub(crate) after: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Served {
 
 /// What is to be done with a serial.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Verdict {
+pub(crate) enum SerialStatus {
     /// It is new.
     Apply,
     /// It was applied before, with these replies.
@@ -59,7 +59,14 @@ pub(crate) type Sessions = BTreeMap<SessionId, Session>;
 
 impl Session {
     pub(crate) const fn new(node: NodeId, placement: Placement, nonce: u64) -> Self {
-        Self { node, placement, nonce, last: 0, replies: VecDeque::new(), served: VecDeque::new() }
+        Self {
+            node,
+            placement,
+            nonce,
+            last_serial: 0,
+            replies: VecDeque::new(),
+            served: VecDeque::new(),
+        }
     }
 
     /// Tells whether the session was opened with this nonce.
@@ -69,46 +76,48 @@ impl Session {
     }
 
     /// Forgets what the node has acknowledged, and judges a serial.
-    pub(crate) fn judge(
+    pub(crate) fn check_serial(
         &mut self,
         serial: u64,
         acknowledged: u64,
         removed: &mut Removed,
-    ) -> Verdict {
-        while let Some((_, replies)) = self.replies.pop_front_if(|(kept, _)| *kept <= acknowledged)
+    ) -> SerialStatus {
+        while let Some((_, replies)) =
+            self.replies.pop_front_if(|(cached, _)| *cached <= acknowledged)
         {
-            removed.replies(replies);
+            removed.add_replies(replies);
         }
         while self.served.front().is_some_and(|served| served.after < acknowledged) {
             self.served.pop_front();
         }
-        let next = self.last.saturating_add(1);
+        let next = self.last_serial.saturating_add(1);
         if serial >= next {
-            return if serial == next { Verdict::Apply } else { Verdict::Gap };
+            return if serial == next { SerialStatus::Apply } else { SerialStatus::Gap };
         }
-        let repeated = self.replies.iter().find(|(kept, _)| *kept == serial);
-        repeated.map_or(Verdict::Stale, |(_, replies)| Verdict::Repeat(Arc::clone(replies)))
+        let repeated = self.replies.iter().find(|(cached, _)| *cached == serial);
+        repeated
+            .map_or(SerialStatus::Stale, |(_, replies)| SerialStatus::Repeat(Arc::clone(replies)))
     }
 
     /// Keeps the replies of a serial that was applied.
-    pub(crate) fn keep(&mut self, serial: u64, replies: Arc<[Reply]>) {
-        self.last = serial;
+    pub(crate) fn cache_replies(&mut self, serial: u64, replies: Arc<[Reply]>) {
+        self.last_serial = serial;
         self.replies.push_back((serial, replies));
-        if self.replies.len() > KEPT_MAX {
+        if self.replies.len() > CACHED_MAX {
             self.replies.pop_front();
         }
     }
 
     /// Keeps what a client got that had waited.
-    pub(crate) fn keep_served(&mut self, served: Served) {
+    pub(crate) fn cache_served(&mut self, served: ServedWait) {
         self.served.push_back(served);
-        if self.served.len() > KEPT_MAX {
+        if self.served.len() > CACHED_MAX {
             self.served.pop_front();
         }
     }
 
     /// All served waits that are kept, the oldest first, for a snapshot.
-    pub(crate) fn kept_served(&self) -> impl Iterator<Item = &Served> {
+    pub(crate) fn cached_served(&self) -> impl Iterator<Item = &ServedWait> {
         self.served.iter()
     }
 
@@ -119,30 +128,30 @@ impl Session {
     }
 
     /// All kept replies, the oldest first, for a snapshot.
-    pub(crate) fn kept(&self) -> impl Iterator<Item = &(u64, Arc<[Reply]>)> {
+    pub(crate) fn cached_replies(&self) -> impl Iterator<Item = &(u64, Arc<[Reply]>)> {
         self.replies.iter()
     }
 
     /// Puts back what a snapshot says of the last serial.
     pub(crate) const fn set_last_serial(&mut self, last: u64) {
-        self.last = last;
+        self.last_serial = last;
     }
 
     /// Puts back replies that a snapshot holds.
-    pub(crate) fn put_back(&mut self, serial: u64, replies: Arc<[Reply]>) {
+    pub(crate) fn restore_replies(&mut self, serial: u64, replies: Arc<[Reply]>) {
         self.replies.push_back((serial, replies));
     }
 
     /// The replies to a serial, if they are still kept.
     #[must_use]
     pub fn replies_to(&self, serial: u64) -> Option<&Arc<[Reply]>> {
-        self.replies.iter().find(|(kept, _)| *kept == serial).map(|(_, replies)| replies)
+        self.replies.iter().find(|(cached, _)| *cached == serial).map(|(_, replies)| replies)
     }
 
     /// The last serial that was applied.
     #[must_use]
     pub const fn last_serial(&self) -> u64 {
-        self.last
+        self.last_serial
     }
 }
 
@@ -154,16 +163,20 @@ mod tests {
     fn a_serial_is_applied_once_and_repeated_until_acknowledged() {
         let placement = Placement::new("a", "127.0.0.1:1".parse().unwrap());
         let mut session = Session::new(NodeId::from_random(1), placement, 1);
-        assert_eq!(session.judge(1, 0, &mut Removed::default()), Verdict::Apply);
-        session.keep(1, vec![Reply::Integer(1)].into());
+        assert_eq!(session.check_serial(1, 0, &mut Removed::default()), SerialStatus::Apply);
+        session.cache_replies(1, vec![Reply::Integer(1)].into());
         assert_eq!(
-            session.judge(1, 0, &mut Removed::default()),
-            Verdict::Repeat(vec![Reply::Integer(1)].into())
+            session.check_serial(1, 0, &mut Removed::default()),
+            SerialStatus::Repeat(vec![Reply::Integer(1)].into())
         );
-        assert_eq!(session.judge(3, 1, &mut Removed::default()), Verdict::Gap, "two is missing");
-        assert_eq!(session.judge(2, 1, &mut Removed::default()), Verdict::Apply);
-        session.keep(2, vec![Reply::Ok].into());
-        assert_eq!(session.judge(1, 1, &mut Removed::default()), Verdict::Stale);
-        assert_eq!(session.judge(3, 2, &mut Removed::default()), Verdict::Apply);
+        assert_eq!(
+            session.check_serial(3, 1, &mut Removed::default()),
+            SerialStatus::Gap,
+            "two is missing"
+        );
+        assert_eq!(session.check_serial(2, 1, &mut Removed::default()), SerialStatus::Apply);
+        session.cache_replies(2, vec![Reply::Ok].into());
+        assert_eq!(session.check_serial(1, 1, &mut Removed::default()), SerialStatus::Stale);
+        assert_eq!(session.check_serial(3, 2, &mut Removed::default()), SerialStatus::Apply);
     }
 }

@@ -52,7 +52,7 @@ impl Users {
     }
 
     /// Finds a caller's user, unless that has changed.
-    pub(crate) fn of(&self, caller: &Caller) -> Option<&Arc<User>> {
+    pub(crate) fn for_caller(&self, caller: &Caller) -> Option<&Arc<User>> {
         self.get(caller.name()).filter(|user| user.version == caller.version)
     }
 
@@ -74,8 +74,8 @@ impl Users {
             }
             // A node that restarts with an old file must not bring old rights back.
             UsersChange::Configure(file) if self.files.contains(&file.digest) => {}
-            UsersChange::Configure(file) => self.take_file(file, version, false),
-            UsersChange::Load(file) => self.take_file(file, version, true),
+            UsersChange::Configure(file) => self.apply_file(file, version, false),
+            UsersChange::Load(file) => self.apply_file(file, version, true),
         }
         let count = self.stored.len();
         if count > USERS_MAX {
@@ -91,7 +91,7 @@ impl Users {
         self.stored.insert(Bytes::copy_from_slice(name), Arc::new(user));
     }
 
-    fn take_file(&mut self, file: &UsersFile, version: u64, replaces_all: bool) {
+    fn apply_file(&mut self, file: &UsersFile, version: u64, replaces_all: bool) {
         self.stored.retain(|name, user| {
             file.users.contains_key(name) || !(replaces_all || user.is_configured)
         });
@@ -112,7 +112,7 @@ impl Users {
 #[derive(Debug, Default)]
 pub(super) struct Guard {
     /// For how many more requests it holds.
-    left: u64,
+    remaining: u64,
     is_outdated: bool,
     /// The caller with its user, if that lacks any right.
     restricted: Option<(Caller, Arc<User>)>,
@@ -125,9 +125,9 @@ impl Guard {
     }
 
     /// The error for a script's call that its user may not make.
-    pub(super) fn refusal(&self, spec: &'static Spec, words: &[Bytes]) -> Option<Error> {
+    pub(super) fn permission_error(&self, spec: &'static Spec, args: &[Bytes]) -> Option<Error> {
         let (caller, user) = self.restricted.as_ref()?;
-        let denial = user.check(spec, words).err()?;
+        let denial = user.check(spec, args).err()?;
         Some(Error::Text(denial.error_in_script(caller.name()).into()))
     }
 }
@@ -154,24 +154,24 @@ impl Keyspace {
             Request::Transaction { .. } => None,
         };
         if let Some(Command::Cluster(ClusterCommand::Guard { caller, count })) = command {
-            let user = self.users.of(caller);
+            let user = self.users.for_caller(caller);
             let restricted = user.filter(|user| !user.is_unrestricted());
             let restricted = restricted.map(|user| (caller.clone(), Arc::clone(user)));
-            effects.guard = Guard { left: *count, is_outdated: user.is_none(), restricted };
+            effects.guard = Guard { remaining: *count, is_outdated: user.is_none(), restricted };
             return Some(Reply::Ok);
         }
-        match effects.guard.left.checked_sub(1) {
-            Some(left) => effects.guard.left = left,
+        match effects.guard.remaining.checked_sub(1) {
+            Some(left) => effects.guard.remaining = left,
             None => effects.guard = Guard::default(),
         }
         if !effects.guard.is_outdated {
             return None;
         }
-        if let (Some(Command::Script(script)), Some(rehearsal)) = (command, &mut effects.rehearsal)
+        if let (Some(Command::Script(script)), Some(run)) = (command, &mut effects.speculative_run)
             && script.needs_lua()
         {
             // It is logged as it came, and every node refuses it here.
-            rehearsal.ran.push_back(None);
+            run.results.push_back(None);
         }
         Some(users::outdated())
     }

@@ -3,16 +3,20 @@
 //! `read.rs` does the same for reads. Invariant: a command's error is its reply.
 
 use super::Effects;
-use super::eviction::uses::is_use;
-use super::records::access::{Notes, Reader, Writer};
+use super::eviction::access_stats::is_access;
+use super::records::access::{ReadContext, Reader, Writer};
 use crate::command::{Command, Reply};
 
 impl Writer<'_> {
     pub(super) fn command(&mut self, command: &Command, effects: &mut Effects) -> Reply {
         if !command.is_write() {
-            let notes = Notes { is_use: is_use(command), is_logged: true, ..Notes::default() };
-            let reply = Reader { notes: Some(&notes), ..self.reader() }.command(command);
-            self.keyspace.notifications.tally += notes.tally.get();
+            let context = ReadContext {
+                is_access: is_access(command),
+                is_logged: true,
+                ..ReadContext::default()
+            };
+            let reply = Reader { context: Some(&context), ..self.reader() }.command(command);
+            self.keyspace.notifications.stats += context.stats.get();
             return reply;
         }
         if let Err(error) = self.check_command(command) {

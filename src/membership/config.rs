@@ -43,7 +43,7 @@ impl Default for Config {
 
 impl Config {
     /// For how long a heartbeat counts.
-    pub(super) fn silence_max(&self) -> Duration {
+    pub(super) fn heartbeat_timeout(&self) -> Duration {
         (self.gossip_interval / 2).mul_f64(self.phi_threshold)
     }
 
@@ -52,24 +52,24 @@ impl Config {
     /// # Errors
     /// [`Error::Config`] names the key and the number.
     pub fn check(&self) -> Result<(), Error> {
-        let refused = |what: String| Err(Error::Config { what });
+        let invalid = |what: String| Err(Error::Config { what });
         if self.gossip_interval < Duration::from_millis(10) {
-            return refused(format!(
+            return invalid(format!(
                 "gossip_interval of {:?} is below the minimum, 10ms",
                 self.gossip_interval
             ));
         }
         if !(1.0..=1_000.0).contains(&self.phi_threshold) {
-            return refused(format!("phi_threshold of {} is not 1 to 1000", self.phi_threshold));
+            return invalid(format!("phi_threshold of {} is not 1 to 1000", self.phi_threshold));
         }
         if self.dead_grace < self.gossip_interval.saturating_mul(100) {
-            return refused(format!(
+            return invalid(format!(
                 "dead_grace of {:?} is below 100 times gossip_interval, which is {:?}",
                 self.dead_grace, self.gossip_interval
             ));
         }
         if self.resolve_interval < Duration::from_secs(1) {
-            return refused(format!(
+            return invalid(format!(
                 "resolve_interval of {:?} is below the minimum, 1s",
                 self.resolve_interval
             ));

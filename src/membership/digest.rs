@@ -20,80 +20,82 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 
 /// Where the kind of a message stands, and where its digest begins.
-const KIND: usize = 3;
-const DIGEST: usize = 4;
+const KIND_OFFSET: usize = 3;
+const DIGEST_OFFSET: usize = 4;
 const SYN: u8 = 0;
 const SYN_ACK: u8 = 1;
 const ACK: u8 = 2;
 /// An empty delta: the end of a list of blocks.
 const NO_DELTA: u8 = 0;
 /// What the engine has for a digest and a delta together, and what is left for the delta at least.
-const SPACE: usize = 65_506;
+const PAYLOAD_MAX: usize = 65_506;
 const DELTA_MIN: usize = 4 * 1_024;
 /// Heartbeat and versions of a node.
-const VERSIONS: usize = 24;
+const VERSIONS_LEN: usize = 24;
 
 /// What is known about digests of this cluster.
 #[derive(Debug)]
-pub(super) struct Digests {
+pub(super) struct DigestGuard {
     /// With what a SYN of this cluster ends.
-    ending: Vec<u8>,
+    syn_suffix: Vec<u8>,
     /// The digest that the engine has sent last.
-    own: Mutex<Vec<u8>>,
+    local: Mutex<Vec<u8>>,
 }
 
-impl Digests {
+impl DigestGuard {
     pub(super) fn new(cluster: &str) -> Self {
         let length = u16::try_from(cluster.len()).unwrap_or(u16::MAX);
         Self {
-            ending: [&length.to_le_bytes()[..], cluster.as_bytes()].concat(),
-            own: Mutex::default(),
+            syn_suffix: [&length.to_le_bytes()[..], cluster.as_bytes()].concat(),
+            local: Mutex::default(),
         }
     }
 
     /// The digest of a SYN of this cluster.
-    fn of_syn<'a>(&self, message: &'a [u8]) -> Option<&'a [u8]> {
-        let body = message.strip_suffix(&self.ending[..])?;
-        body.get(DIGEST..).filter(|_| body.get(KIND) == Some(&SYN))
+    fn syn_digest<'a>(&self, message: &'a [u8]) -> Option<&'a [u8]> {
+        let body = message.strip_suffix(&self.syn_suffix[..])?;
+        body.get(DIGEST_OFFSET..).filter(|_| body.get(KIND_OFFSET) == Some(&SYN))
     }
 
     /// Takes note of a message from the engine.
-    pub(super) fn sent(&self, message: &[u8]) {
-        if let Some(digest) = self.of_syn(message) {
-            let mut own = self.own.lock();
-            own.clear();
-            own.extend_from_slice(digest);
+    pub(super) fn on_send(&self, message: &[u8]) {
+        if let Some(digest) = self.syn_digest(message) {
+            let mut local = self.local.lock();
+            local.clear();
+            local.extend_from_slice(digest);
         }
     }
 
     /// Gives what the engine is to be handed for a message from a peer.
-    pub(super) fn received<'a>(&self, message: &'a [u8]) -> Cow<'a, [u8]> {
-        let Some(digest) = self.of_syn(message) else { return message.into() };
-        let own = self.own.lock();
-        let has_space = |length: usize| length.saturating_add(DELTA_MIN) <= SPACE;
-        if has_space(own.len().saturating_add(digest.len()))
-            || union(&own, digest).is_some_and(has_space)
+    pub(super) fn on_receive<'a>(&self, message: &'a [u8]) -> Cow<'a, [u8]> {
+        let Some(digest) = self.syn_digest(message) else { return message.into() };
+        let local = self.local.lock();
+        let has_space = |length: usize| length.saturating_add(DELTA_MIN) <= PAYLOAD_MAX;
+        if has_space(local.len().saturating_add(digest.len()))
+            || union_len(&local, digest).is_some_and(has_space)
         {
             return message.into();
         }
-        let mut answer = message.get(..KIND).unwrap_or_default().to_vec();
-        answer.push(SYN_ACK);
-        answer.extend_from_slice(digest);
-        answer.push(NO_DELTA);
-        answer.into()
+        let mut rewritten = message.get(..KIND_OFFSET).unwrap_or_default().to_vec();
+        rewritten.push(SYN_ACK);
+        rewritten.extend_from_slice(digest);
+        rewritten.push(NO_DELTA);
+        rewritten.into()
     }
 }
 
 /// Tells whether a message is the last one of an exchange, and has no news.
 pub(super) fn is_empty_ack(message: &[u8]) -> bool {
-    message.get(KIND..) == Some(&[ACK, NO_DELTA])
+    message.get(KIND_OFFSET..) == Some(&[ACK, NO_DELTA])
 }
 
 /// How long a digest is that has the nodes of both; none if one of them cannot be read.
-fn union(own: &[u8], other: &[u8]) -> Option<usize> {
-    let known: BTreeSet<&[u8]> = ids(own)?.into_iter().collect();
+fn union_len(local: &[u8], other: &[u8]) -> Option<usize> {
+    let known: BTreeSet<&[u8]> = ids(local)?.into_iter().collect();
     let new = ids(other)?.into_iter().filter(|id| !known.contains(id));
-    Some(new.fold(own.len(), |length, id| length.saturating_add(id.len()).saturating_add(VERSIONS)))
+    Some(new.fold(local.len(), |length, id| {
+        length.saturating_add(id.len()).saturating_add(VERSIONS_LEN)
+    }))
 }
 
 /// The ids of the nodes in a digest.
@@ -103,9 +105,9 @@ fn ids(digest: &[u8]) -> Option<Vec<&[u8]>> {
     while let Some((length, _)) = rest.split_first_chunk::<2>() {
         let address = usize::from(u16::from_le_bytes(*length)).checked_add(10)?;
         let port = address + if *rest.get(address)? == 4 { 5 } else { 17 };
-        let (id, behind) = rest.split_at_checked(port + 2)?;
+        let (id, tail) = rest.split_at_checked(port + 2)?;
         ids.push(id);
-        rest = behind.get(VERSIONS..)?;
+        rest = tail.get(VERSIONS_LEN..)?;
     }
     Some(ids)
 }
@@ -126,7 +128,7 @@ pub(super) mod tests {
             message.extend(7_400_u16.to_le_bytes());
             message.extend([5_u64, 0, 0].iter().flat_map(|number| number.to_le_bytes()));
         }
-        message.extend(Digests::new(cluster).ending);
+        message.extend(DigestGuard::new(cluster).syn_suffix);
         message
     }
 
@@ -142,12 +144,12 @@ pub(super) mod tests {
 
     #[test]
     fn a_syn_is_changed_only_when_its_answer_would_have_no_space() {
-        let digests = Digests::new("game");
-        let is_same = |message: &[u8]| *digests.received(message) == *message;
+        let digests = DigestGuard::new("game");
+        let is_same = |message: &[u8]| *digests.on_receive(message) == *message;
         assert!(is_same(&syn("game", 0, 1_100)));
         assert!(!is_same(&syn("game", 0, 1_200)));
         assert!(is_same(&syn("chess", 0, 1_200)), "it is refused anyway");
-        digests.sent(&syn("game", 0, 1_000));
+        digests.on_send(&syn("game", 0, 1_000));
         assert!(is_same(&syn("game", 50, 1_000)), "most of them are the same");
         assert!(!is_same(&syn("game", 500, 1_000)));
         assert!(is_same(b"") && is_same(&[0; 70_000]));

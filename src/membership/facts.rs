@@ -153,7 +153,7 @@ impl Facts {
     ) -> Option<Self> {
         let mut facts = Self::new("", address, State::Joining);
         facts.version.clear();
-        let mut is_whole = false;
+        let mut is_complete = false;
         for (key, value) in pairs {
             match key {
                 "name" => value.clone_into(&mut facts.name),
@@ -167,14 +167,14 @@ impl Facts {
                 "http" => facts.http = value.parse().ok(),
                 STATE => {
                     facts.state = value.parse().unwrap_or(State::Joining);
-                    is_whole = true;
+                    is_complete = true;
                 }
                 other => {
                     facts.others.insert(other.to_owned(), value.to_owned());
                 }
             }
         }
-        is_whole.then_some(facts)
+        is_complete.then_some(facts)
     }
 }
 
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn facts_of_other_versions_are_passed_over() {
+    fn unknown_facts_are_tolerated() {
         let address = "10.0.0.1:7400".parse().unwrap();
         let pairs = [("state", "dreaming"), ("formation", "x"), ("resp", ""), ("new", "fact")];
         let facts = Facts::read(pairs.into_iter(), address).unwrap();

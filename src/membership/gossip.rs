@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::Error;
-use super::digest::{Digests, is_empty_ack};
+use super::digest::{DigestGuard, is_empty_ack};
 use super::rounds::Signals;
 
 /// How many messages wait for the engine.
@@ -42,20 +42,20 @@ impl fmt::Debug for Wire {
 }
 
 /// A message and the advertised address of the node it came from.
-type Received = (SocketAddr, ChitchatMessage);
+type Envelope = (SocketAddr, ChitchatMessage);
 
 /// Where messages for the engine are put.
 #[derive(Debug)]
 pub(super) struct Inbox {
-    messages: mpsc::Sender<Received>,
-    digests: Arc<Digests>,
+    messages: mpsc::Sender<Envelope>,
+    digests: Arc<DigestGuard>,
 }
 
 impl Inbox {
     /// Takes one message in, or drops it when the engine is behind.
     pub(super) fn put(&self, from: SocketAddr, bytes: &[u8]) -> Result<(), Error> {
-        let handed_in = self.digests.received(bytes);
-        let message = decoded(&handed_in).ok_or(Error::Malformed { size: bytes.len() })?;
+        let rewritten = self.digests.on_receive(bytes);
+        let message = decode(&rewritten).ok_or(Error::Malformed { size: bytes.len() })?;
         // A full inbox drops: the next round says the same and more.
         let _dropped = self.messages.try_send((from, message));
         Ok(())
@@ -63,31 +63,31 @@ impl Inbox {
 }
 
 /// What the engine opens.
-pub(super) struct Gossip {
+pub(super) struct GossipTransport {
     wire: Wire,
-    digests: Arc<Digests>,
-    inbox: Mutex<Option<mpsc::Receiver<Received>>>,
+    digests: Arc<DigestGuard>,
+    inbox: Mutex<Option<mpsc::Receiver<Envelope>>>,
     signals: Arc<Signals>,
 }
 
-impl Gossip {
+impl GossipTransport {
     pub(super) fn new(wire: Wire, cluster: &str, signals: Arc<Signals>) -> (Self, Inbox) {
         let (messages, inbox) = mpsc::channel(INBOX_MAX);
-        let digests = Arc::new(Digests::new(cluster));
+        let digests = Arc::new(DigestGuard::new(cluster));
         let inbox = Mutex::new(Some(inbox));
         (Self { wire, digests: Arc::clone(&digests), inbox, signals }, Inbox { messages, digests })
     }
 }
 
 /// Decodes a message that is all of `bytes`. The engine's decoder has no promise not to panic.
-fn decoded(bytes: &[u8]) -> Option<ChitchatMessage> {
+fn decode(bytes: &[u8]) -> Option<ChitchatMessage> {
     let mut rest = bytes;
     let message = catch_unwind(AssertUnwindSafe(|| ChitchatMessage::deserialize(&mut rest).ok()));
     message.ok().flatten().filter(|_| rest.is_empty())
 }
 
 #[async_trait]
-impl chitchat::transport::Transport for Gossip {
+impl chitchat::transport::Transport for GossipTransport {
     async fn open(
         &self,
         listen_addr: SocketAddr,
@@ -95,25 +95,31 @@ impl chitchat::transport::Transport for Gossip {
         let inbox = self.inbox.lock().take();
         let inbox = inbox.ok_or_else(|| anyhow::anyhow!("{listen_addr} is open already"))?;
         let (digests, signals) = (Arc::clone(&self.digests), Arc::clone(&self.signals));
-        Ok(Box::new(Socket { wire: self.wire.clone(), digests, inbox, signals, has_given: false }))
+        Ok(Box::new(GossipSocket {
+            wire: self.wire.clone(),
+            digests,
+            inbox,
+            signals,
+            has_delivered: false,
+        }))
     }
 }
 
 /// What the engine holds.
-struct Socket {
+struct GossipSocket {
     wire: Wire,
-    digests: Arc<Digests>,
-    inbox: mpsc::Receiver<Received>,
+    digests: Arc<DigestGuard>,
+    inbox: mpsc::Receiver<Envelope>,
     signals: Arc<Signals>,
     /// Whether the engine has taken a message since it last asked for one.
-    has_given: bool,
+    has_delivered: bool,
 }
 
 #[async_trait]
-impl chitchat::transport::Socket for Socket {
+impl chitchat::transport::Socket for GossipSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         let message = message.serialize_to_vec();
-        self.digests.sent(&message);
+        self.digests.on_send(&message);
         // In a calm cluster these are a third of all messages, and each would wake a peer up.
         if !is_empty_ack(&message) {
             (self.wire.0)(to, message.into());
@@ -121,14 +127,14 @@ impl chitchat::transport::Socket for Socket {
         Ok(())
     }
 
-    async fn recv(&mut self) -> anyhow::Result<Received> {
-        if std::mem::take(&mut self.has_given) {
+    async fn recv(&mut self) -> anyhow::Result<Envelope> {
+        if std::mem::take(&mut self.has_delivered) {
             self.signals.changed.notify_one();
         }
         match self.inbox.recv().await {
-            Some(received) => {
-                self.has_given = true;
-                Ok(received)
+            Some(envelope) => {
+                self.has_delivered = true;
+                Ok(envelope)
             }
             // All senders are gone; that must not end the engine.
             None => std::future::pending().await,
@@ -141,13 +147,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nonsense_is_no_message() {
+    fn garbage_fails_to_decode() {
         for nonsense in [&b""[..], b"x", &[0xff; 200], &[0; 200]] {
-            assert!(decoded(nonsense).is_none());
+            assert!(decode(nonsense).is_none());
         }
         let mut bytes = ChitchatMessage::BadCluster.serialize_to_vec();
-        assert!(decoded(&bytes).is_some());
+        assert!(decode(&bytes).is_some());
         bytes.push(0);
-        assert!(decoded(&bytes).is_none());
+        assert!(decode(&bytes).is_none());
     }
 }

@@ -29,8 +29,8 @@ pub use self::error::Error;
 pub(crate) use self::facts::SEEDLESS;
 pub use self::facts::{Facts, Member, State, UnknownState, View};
 pub use self::gossip::Wire;
-use self::gossip::{Gossip, Inbox};
-use self::rounds::{Rounds, Signals};
+use self::gossip::{GossipTransport, Inbox};
+use self::rounds::{PartnerSelector, Signals};
 #[doc(hidden)]
 pub use self::seeds::Resolver;
 use self::seeds::Seeds;
@@ -45,7 +45,7 @@ const VALUE_MAX: usize = 1_024;
 /// The most facts of a node.
 const FACTS_MAX: usize = 64;
 /// How often host names are resolved while this node is alone.
-const RESOLVE_ALONE: Duration = Duration::from_secs(2);
+const RESOLVE_INTERVAL_ALONE: Duration = Duration::from_secs(2);
 /// How many rounds of gossip a leaver waits, so that the others know.
 const LEAVE_ROUNDS: u32 = 3;
 /// How many times `gossip_interval` the engine's own rounds are apart.
@@ -100,7 +100,7 @@ impl Membership {
     /// When a setting, a seed or a fact cannot be.
     pub async fn start(
         config: Config,
-        own: Own,
+        local: Own,
         wire: Wire,
         seeds: Vec<String>,
         facts: Facts,
@@ -109,26 +109,34 @@ impl Membership {
         let pairs = facts.pairs();
         check_count(pairs.len())?;
         pairs.iter().try_for_each(|(key, value)| check_fact(key, value))?;
-        let seeds = Seeds::read(&seeds, own.address)?;
-        let id = own.node;
-        let engine_config = engine_config(&config, &own, &seeds);
+        let seeds = Seeds::parse(&seeds, local.address)?;
+        let id = local.node;
+        let engine_config = engine_config(&config, &local, &seeds);
         let roster = Roster::new(&config, engine_config.chitchat_id.clone(), id);
         let addresses = seeds.addresses.iter().copied().collect();
-        let rounds = Rounds::new(config.clone(), addresses, id.as_u64() ^ own.generation);
+        let rounds =
+            PartnerSelector::new(config.clone(), addresses, id.as_u64() ^ local.generation);
         let signals = Arc::new(Signals::default());
-        let (gossip, inbox) = Gossip::new(wire, own.cluster.as_str(), Arc::clone(&signals));
+        let (gossip, inbox) =
+            GossipTransport::new(wire, local.cluster.as_str(), Arc::clone(&signals));
         let engine = chitchat::spawn_chitchat(engine_config, pairs, &gossip)
             .await
             .map_err(|e| Error::Stopped { reason: e.to_string() })?;
         let engine = Engine(Arc::new(engine));
-        let first = BTreeMap::from([(id, Member { id, facts, alive: true })]);
-        let (view_tx, view) = watch::channel(Arc::new(first));
-        let running = rounds::run(engine.clone(), (roster, rounds), view_tx, Arc::clone(&signals));
-        let mut tasks = vec![tokio::spawn(running).abort_handle()];
+        let initial = BTreeMap::from([(id, Member { id, facts, alive: true })]);
+        let (view_tx, view) = watch::channel(Arc::new(initial));
+        let rounds_task =
+            rounds::run(engine.clone(), (roster, rounds), view_tx, Arc::clone(&signals));
+        let mut tasks = vec![tokio::spawn(rounds_task).abort_handle()];
         if !seeds.names.is_empty() {
-            let contacting =
-                contact(engine.clone(), seeds, own.address, view.clone(), config.resolve_interval);
-            tasks.push(tokio::spawn(contacting).abort_handle());
+            let seeds_task = contact_seeds(
+                engine.clone(),
+                seeds,
+                local.address,
+                view.clone(),
+                config.resolve_interval,
+            );
+            tasks.push(tokio::spawn(seeds_task).abort_handle());
         }
         let gossip_interval = config.gossip_interval;
         Ok(Self { id, gossip_interval, inbox, engine, view, signals, tasks })
@@ -154,9 +162,9 @@ impl Membership {
         check_fact(key, value)?;
         let engine = self.engine.0.chitchat();
         let mut engine = engine.lock().await;
-        let own = engine.self_node_state();
-        if !own.contains_key(key) {
-            check_count(own.num_key_values() + 1)?;
+        let local = engine.self_node_state();
+        if !local.contains_key(key) {
+            check_count(local.num_key_values() + 1)?;
         }
         drop(engine);
         self.put(key, value).await;
@@ -238,13 +246,13 @@ impl Membership {
 }
 
 /// The engine's own belief in deaths only decides when it stops to pass a node on: about eight slow rounds after its last heartbeat.
-fn engine_config(config: &Config, own: &Own, seeds: &Seeds) -> ChitchatConfig {
+fn engine_config(config: &Config, local: &Own, seeds: &Seeds) -> ChitchatConfig {
     let slow = config.gossip_interval.saturating_mul(SLOW_ROUNDS);
     ChitchatConfig {
-        chitchat_id: ChitchatId::new(own.node.to_string(), own.generation, own.address),
-        cluster_id: own.cluster.to_string(),
+        chitchat_id: ChitchatId::new(local.node.to_string(), local.generation, local.address),
+        cluster_id: local.cluster.to_string(),
         gossip_interval: slow,
-        listen_addr: own.address,
+        listen_addr: local.address,
         seed_nodes: seeds.addresses.iter().map(ToString::to_string).collect(),
         failure_detector_config: FailureDetectorConfig {
             phi_threshold: 4.0,
@@ -261,27 +269,28 @@ fn engine_config(config: &Config, own: &Own, seeds: &Seeds) -> ChitchatConfig {
 }
 
 /// Resolves the host names among the seeds now and then, and gossips with those behind them who are not here yet.
-async fn contact(
+async fn contact_seeds(
     engine: Engine,
     seeds: Seeds,
-    own: SocketAddr,
+    local: SocketAddr,
     view: watch::Receiver<Arc<View>>,
     interval: Duration,
 ) {
     loop {
-        let mut absent = seeds.resolve().await;
-        absent.remove(&own);
-        let here: BTreeSet<_> = {
+        let mut resolved = seeds.resolve().await;
+        resolved.remove(&local);
+        let alive: BTreeSet<_> = {
             let view = view.borrow();
             view.values().filter(|member| member.alive).map(|member| member.facts.address).collect()
         };
-        for address in absent.difference(&here) {
+        for address in resolved.difference(&alive) {
             if engine.0.gossip(*address).is_err() {
                 return;
             }
         }
-        let is_alone = here.len() < 2;
-        tokio::time::sleep(if is_alone { RESOLVE_ALONE.min(interval) } else { interval }).await;
+        let is_alone = alive.len() < 2;
+        tokio::time::sleep(if is_alone { RESOLVE_INTERVAL_ALONE.min(interval) } else { interval })
+            .await;
     }
 }
 

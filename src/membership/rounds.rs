@@ -14,15 +14,15 @@ use rand::seq::IndexedRandom as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-use super::view::{Field, Roster, SMALL_FLEET};
+use super::view::{Candidates, Roster, SMALL_FLEET};
 use super::{Config, Engine, SLOW_ROUNDS, View};
 use crate::ids::NodeId;
 use crate::time::beat;
 
 /// With how many living nodes a node gossips in a quick round.
-const PARTNERS: usize = 3;
+const FANOUT: usize = 3;
 /// For how many rounds news is passed on.
-const NEWS_ROUNDS: u64 = 8;
+const QUICK_ROUNDS: u64 = 8;
 /// After how many rounds a missing link counts as lasting. Heartbeats then need all partners.
 const UNLINKED_ROUNDS: u64 = 50;
 /// For how many rounds all nodes dial one that has died.
@@ -30,61 +30,67 @@ const RECENT_ROUNDS: u32 = 100;
 
 /// Chooses the partners of each round. Pure.
 #[derive(Debug)]
-pub(super) struct Rounds {
+pub(super) struct PartnerSelector {
     config: Config,
     seeds: Vec<SocketAddr>,
     rng: StdRng,
     round: u64,
     /// The round in which the view changed last.
-    changed: u64,
+    changed_at: u64,
     /// The last round in which the view changed, or every living node had a link.
-    settled: u64,
+    settled_at: u64,
 }
 
-impl Rounds {
+impl PartnerSelector {
     pub(super) fn new(config: Config, seeds: Vec<SocketAddr>, rng_seed: u64) -> Self {
         let rng = StdRng::seed_from_u64(rng_seed);
-        Self { config, seeds, rng, round: 0, changed: 0, settled: 0 }
+        Self { config, seeds, rng, round: 0, changed_at: 0, settled_at: 0 }
     }
 
-    fn partners(&mut self, field: &Field, has_own_news: bool) -> BTreeSet<SocketAddr> {
+    fn partners(&mut self, peers: &Candidates, has_local_change: bool) -> BTreeSet<SocketAddr> {
         self.round += 1;
-        if field.unlinked == 0 {
-            self.settled = self.round;
+        if peers.unlinked == 0 {
+            self.settled_at = self.round;
         }
-        let is_quick = self.round - self.changed <= NEWS_ROUNDS
-            || field.unlinked > 0
-            || field.has_stranger
-            || field.alive.is_empty()
-            || !field.uncertain.is_empty();
-        let mut partners = self.dead_partners(field);
+        let is_quick = self.round - self.changed_at <= QUICK_ROUNDS
+            || peers.unlinked > 0
+            || peers.has_unknown_link
+            || peers.alive.is_empty()
+            || !peers.uncertain.is_empty();
+        let mut partners = self.dead_partners(peers);
         if is_quick {
-            let needs_any = field.alive.len() + field.uncertain.len() < SMALL_FLEET
-                || self.round - self.settled > UNLINKED_ROUNDS;
-            if needs_any {
-                partners.extend(field.alive.sample(&mut self.rng, PARTNERS));
-                partners.extend(field.uncertain.sample(&mut self.rng, PARTNERS));
+            let full_fanout = peers.alive.len() + peers.uncertain.len() < SMALL_FLEET
+                || self.round - self.settled_at > UNLINKED_ROUNDS;
+            if full_fanout {
+                partners.extend(peers.alive.sample(&mut self.rng, FANOUT));
+                partners.extend(peers.uncertain.sample(&mut self.rng, FANOUT));
             } else {
-                let known = [&field.linked, &field.alive, &field.uncertain];
-                let known = known.into_iter().find(|all| !all.is_empty()).unwrap_or(&field.linked);
-                let count = if has_own_news { PARTNERS } else { 1 };
-                partners.extend(known.sample(&mut self.rng, count));
+                let pool = [&peers.linked, &peers.alive, &peers.uncertain];
+                let pool =
+                    pool.into_iter().find(|group| !group.is_empty()).unwrap_or(&peers.linked);
+                let count = if has_local_change { FANOUT } else { 1 };
+                partners.extend(pool.sample(&mut self.rng, count));
             }
-            let absent: Vec<_> = self.seeds.iter().filter(|it| !field.alive.contains(it)).collect();
+            let absent: Vec<_> = self.seeds.iter().filter(|it| !peers.alive.contains(it)).collect();
             partners.extend(absent.choose(&mut self.rng).copied());
         }
         partners
     }
 
     /// A dead node may be behind a cut. Or another process starts at its address, and must hear of this cluster before it founds one.
-    fn dead_partners(&mut self, field: &Field) -> BTreeSet<SocketAddr> {
+    fn dead_partners(&mut self, peers: &Candidates) -> BTreeSet<SocketAddr> {
         // The living share the latest deaths among them.
-        let own = field.rank.checked_rem(field.dead.len()).and_then(|at| field.dead.get(at));
+        let assigned = peers.rank.checked_rem(peers.dead.len()).and_then(|at| peers.dead.get(at));
         let recent = self.config.gossip_interval.saturating_mul(RECENT_ROUNDS);
         let is_slow_round = self.round.is_multiple_of(SLOW_ROUNDS.into());
-        let count = field.dead.partition_point(|(age, _)| is_slow_round || *age <= recent);
-        let any = field.dead.get(..count).and_then(|dead| dead.choose(&mut self.rng));
-        own.into_iter().chain(any).map(|(_, address)| *address).chain(field.founder).collect()
+        let count = peers.dead.partition_point(|(age, _)| is_slow_round || *age <= recent);
+        let random = peers.dead.get(..count).and_then(|dead| dead.choose(&mut self.rng));
+        assigned
+            .into_iter()
+            .chain(random)
+            .map(|(_, address)| *address)
+            .chain(peers.seedless)
+            .collect()
     }
 }
 
@@ -99,13 +105,13 @@ pub(super) struct Signals {
 /// Runs until the engine or all who watch are gone.
 pub(super) async fn run(
     engine: Engine,
-    (mut roster, mut rounds): (Roster, Rounds),
+    (mut roster, mut rounds): (Roster, PartnerSelector),
     view_tx: watch::Sender<Arc<View>>,
     signals: Arc<Signals>,
 ) {
     let (chitchat, interval) = (engine.0.chitchat(), rounds.config.gossip_interval);
     let mut ticks = beat::every(interval);
-    let mut told = (0, 0);
+    let mut local_change = (0, 0);
     loop {
         let is_round = tokio::select! {
             biased;
@@ -113,18 +119,18 @@ pub(super) async fn run(
             () = signals.changed.notified() => false,
             () = view_tx.closed() => return,
         };
-        let (field, has_changed) = {
+        let (peers, has_changed) = {
             let mut state = chitchat.lock().await;
             let version = state.self_node_state().max_version();
-            if version != told.0 {
-                told = (version, rounds.round);
+            if version != local_change.0 {
+                local_change = (version, rounds.round);
             }
             let (linked, now) = (signals.linked.lock(), Instant::now());
             let has_changed = roster.update(state.node_states(), &linked, now);
-            (is_round.then(|| roster.field(&linked, now)), has_changed)
+            (is_round.then(|| roster.candidates(&linked, now)), has_changed)
         };
         if has_changed {
-            (rounds.changed, rounds.settled) = (rounds.round, rounds.round);
+            (rounds.changed_at, rounds.settled_at) = (rounds.round, rounds.round);
             let view = roster.view();
             view_tx.send_if_modified(|before| {
                 let is_new = **before != view;
@@ -134,9 +140,9 @@ pub(super) async fn run(
                 is_new
             });
         }
-        if let Some(field) = field {
-            let has_own_news = rounds.round - told.1 < NEWS_ROUNDS / 2;
-            let partners = rounds.partners(&field, has_own_news);
+        if let Some(peers) = peers {
+            let has_local_change = rounds.round - local_change.1 < QUICK_ROUNDS / 2;
+            let partners = rounds.partners(&peers, has_local_change);
             if partners.into_iter().any(|partner| engine.0.gossip(partner).is_err()) {
                 return;
             }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::Error;
 
 /// How long one name may take to resolve.
-const LOOKUP_MAX: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many addresses of one name are used.
 const ADDRESSES_MAX: usize = 1024;
 
@@ -44,16 +44,21 @@ impl PartialEq for Resolver {
 }
 
 /// Gives the addresses of one seed, or says why it has none.
-pub(crate) async fn resolve(seed: &str, by: Option<&Resolver>) -> Result<Vec<SocketAddr>, String> {
-    let found = match (seed.parse(), by) {
+pub(crate) async fn resolve(
+    seed: &str,
+    resolver: Option<&Resolver>,
+) -> Result<Vec<SocketAddr>, String> {
+    let resolved = match (seed.parse(), resolver) {
         (Ok(address), _) => vec![address],
         (Err(_), Some(resolver)) => resolver.0(seed),
-        (Err(_), None) => match timeout(LOOKUP_MAX, lookup_host(seed)).await {
-            Ok(found) => found.map_err(|error| error.to_string())?.take(ADDRESSES_MAX).collect(),
-            Err(_) => return Err(format!("no answer within {} s", LOOKUP_MAX.as_secs())),
+        (Err(_), None) => match timeout(LOOKUP_TIMEOUT, lookup_host(seed)).await {
+            Ok(resolved) => {
+                resolved.map_err(|error| error.to_string())?.take(ADDRESSES_MAX).collect()
+            }
+            Err(_) => return Err(format!("no answer within {} s", LOOKUP_TIMEOUT.as_secs())),
         },
     };
-    if found.is_empty() { Err("the name has no address".to_owned()) } else { Ok(found) }
+    if resolved.is_empty() { Err("the name has no address".to_owned()) } else { Ok(resolved) }
 }
 
 /// The seeds of a node, sorted by kind.
@@ -66,11 +71,11 @@ pub(super) struct Seeds {
 
 impl Seeds {
     /// Sorts `host:port` texts; `own` is left out.
-    pub(super) fn read(seeds: &[String], own: SocketAddr) -> Result<Self, Error> {
-        let mut sorted = Self::default();
+    pub(super) fn parse(seeds: &[String], local: SocketAddr) -> Result<Self, Error> {
+        let mut parsed = Self::default();
         for seed in seeds {
             if let Ok(address) = seed.parse::<SocketAddr>() {
-                sorted.addresses.insert(address);
+                parsed.addresses.insert(address);
                 continue;
             }
             let is_name = seed
@@ -79,22 +84,22 @@ impl Seeds {
             if !is_name {
                 return Err(Error::Seed { seed: seed.clone() });
             }
-            sorted.names.push(seed.clone());
+            parsed.names.push(seed.clone());
         }
-        sorted.addresses.remove(&own);
-        Ok(sorted)
+        parsed.addresses.remove(&local);
+        Ok(parsed)
     }
 
     /// Resolves the names; one that cannot be resolved gives nothing this time.
     pub(super) async fn resolve(&self) -> BTreeSet<SocketAddr> {
-        let mut found = BTreeSet::new();
+        let mut resolved = BTreeSet::new();
         for name in &self.names {
             match resolve(name, None).await {
-                Ok(addresses) => found.extend(addresses),
-                Err(why) => tracing::warn!(seed = %name, "cannot resolve this seed: {why}"),
+                Ok(addresses) => resolved.extend(addresses),
+                Err(reason) => tracing::warn!(seed = %name, "cannot resolve this seed: {reason}"),
             }
         }
-        found
+        resolved
     }
 }
 
@@ -104,17 +109,17 @@ mod tests {
 
     #[test]
     fn seeds_are_sorted_and_checked() {
-        let own = "10.0.0.1:7400".parse().unwrap();
+        let local = "10.0.0.1:7400".parse().unwrap();
         let read = |seeds: &[&str]| {
             let seeds: Vec<_> = seeds.iter().map(|s| (*s).to_owned()).collect();
-            Seeds::read(&seeds, own)
+            Seeds::parse(&seeds, local)
         };
         let seeds =
             read(&["10.0.0.1:7400", "10.0.0.2:7400", "[::1]:7400", "db.local:7400"]).unwrap();
         assert_eq!(seeds.addresses.len(), 2);
         assert_eq!(seeds.names, ["db.local:7400"]);
-        for wrong in ["", "db.local", "db.local:", ":7400", "db.local:99999", "10.0.0.2"] {
-            assert!(read(&[wrong]).is_err(), "{wrong}");
+        for invalid in ["", "db.local", "db.local:", ":7400", "db.local:99999", "10.0.0.2"] {
+            assert!(read(&[invalid]).is_err(), "{invalid}");
         }
     }
 

@@ -24,40 +24,40 @@ pub(super) const SMALL_FLEET: usize = 16;
 
 /// One start of one node.
 #[derive(Debug)]
-struct Start {
+struct Instance {
     id: NodeId,
     facts: Option<Facts>,
     version: u64,
     heartbeat: u64,
     /// When its heartbeat has risen: the last time, and the time before.
-    rises: [Option<Instant>; 2],
+    beats: [Option<Instant>; 2],
     /// When it was first named, or has last risen.
-    noticed: Instant,
+    last_seen: Instant,
     /// Until when a rise proves nothing. After a death, the last heartbeats are still on their way between other nodes.
-    distrusted: Option<Instant>,
+    ignore_until: Option<Instant>,
     is_linked: bool,
-    life: Life,
+    status: Status,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Life {
+enum Status {
     Unknown,
     Alive,
     Dead(Instant),
 }
 
-impl Start {
+impl Instance {
     const fn new(id: NodeId, now: Instant) -> Self {
         Self {
             id,
             facts: None,
             version: 0,
             heartbeat: 0,
-            rises: [None; 2],
-            noticed: now,
-            distrusted: None,
+            beats: [None; 2],
+            last_seen: now,
+            ignore_until: None,
             is_linked: false,
-            life: Life::Unknown,
+            status: Status::Unknown,
         }
     }
 
@@ -66,15 +66,15 @@ impl Start {
     }
 
     /// Takes in what the engine has. Tells whether there are new facts.
-    fn read(&mut self, state: &NodeState, now: Instant) -> bool {
+    fn update(&mut self, state: &NodeState, now: Instant) -> bool {
         let heartbeat = u64::from(state.heartbeat());
         if heartbeat > self.heartbeat {
             // The first one may be the last of a node that is long dead.
-            if self.heartbeat > 0 && self.distrusted.is_none_or(|until| now >= until) {
-                let [last, _] = self.rises;
-                self.rises = [Some(now), last];
+            if self.heartbeat > 0 && self.ignore_until.is_none_or(|until| now >= until) {
+                let [last, _] = self.beats;
+                self.beats = [Some(now), last];
             }
-            (self.heartbeat, self.noticed) = (heartbeat, now);
+            (self.heartbeat, self.last_seen) = (heartbeat, now);
         }
         if state.max_version() <= self.version {
             return false;
@@ -86,18 +86,18 @@ impl Start {
     }
 
     /// Decides whether it lives. Tells whether that has changed.
-    fn judge(&mut self, is_linked: bool, timeout: Duration, now: Instant) -> bool {
+    fn update_status(&mut self, is_linked: bool, timeout: Duration, now: Instant) -> bool {
         if self.is_linked && !is_linked {
-            (self.rises, self.noticed, self.distrusted) = ([None; 2], now, Some(now + timeout));
+            (self.beats, self.last_seen, self.ignore_until) = ([None; 2], now, Some(now + timeout));
         } else if is_linked {
-            self.distrusted = None;
+            self.ignore_until = None;
         }
         self.is_linked = is_linked;
-        let [last, before] = self.rises.map(|at| at.is_some_and(|at| now - at <= timeout));
-        let was_alive = self.life == Life::Alive;
+        let [last, before] = self.beats.map(|at| at.is_some_and(|at| now - at <= timeout));
+        let was_alive = self.status == Status::Alive;
         let is_alive = if was_alive { is_linked || last } else { last && (is_linked || before) };
         if is_alive != was_alive {
-            self.life = if is_alive { Life::Alive } else { Life::Dead(now) };
+            self.status = if is_alive { Status::Alive } else { Status::Dead(now) };
         }
         is_alive != was_alive
     }
@@ -105,7 +105,7 @@ impl Start {
 
 /// The other nodes by their addresses, as the choice of partners needs them.
 #[derive(Debug, Default)]
-pub(super) struct Field {
+pub(super) struct Candidates {
     pub(super) alive: Vec<SocketAddr>,
     /// Not alive, but linked or heard of lately.
     pub(super) uncertain: Vec<SocketAddr>,
@@ -114,11 +114,11 @@ pub(super) struct Field {
     /// With the time since their death, the latest first.
     pub(super) dead: Vec<(Duration, SocketAddr)>,
     /// Of the nodes without seeds that are not alive, the one that was heard of last.
-    pub(super) founder: Option<SocketAddr>,
+    pub(super) seedless: Option<SocketAddr>,
     /// How many of the living have no link.
     pub(super) unlinked: usize,
     /// Whether a node is linked of which gossip shows no life.
-    pub(super) has_stranger: bool,
+    pub(super) has_unknown_link: bool,
     /// How many of the living have a lower id than this node.
     pub(super) rank: usize,
 }
@@ -126,18 +126,18 @@ pub(super) struct Field {
 /// All starts that this node knows, its own included.
 #[derive(Debug)]
 pub(super) struct Roster {
-    own: ChitchatId,
+    local: ChitchatId,
     id: NodeId,
     /// For how long a heartbeat counts.
     timeout: Duration,
     dead_grace: Duration,
-    starts: BTreeMap<ChitchatId, Start>,
+    instances: BTreeMap<ChitchatId, Instance>,
 }
 
 impl Roster {
-    pub(super) fn new(config: &Config, own: ChitchatId, id: NodeId) -> Self {
-        let (timeout, dead_grace) = (config.silence_max(), config.dead_grace);
-        Self { own, id, timeout, dead_grace, starts: BTreeMap::new() }
+    pub(super) fn new(config: &Config, local: ChitchatId, id: NodeId) -> Self {
+        let (timeout, dead_grace) = (config.heartbeat_timeout(), config.dead_grace);
+        Self { local, id, timeout, dead_grace, instances: BTreeMap::new() }
     }
 
     /// Takes in the engine's nodes and the links. Tells whether the view may have changed.
@@ -149,79 +149,92 @@ impl Roster {
     ) -> bool {
         let mut has_changed = false;
         for (name, state) in states {
-            if let Some(start) = self.starts.get_mut(name) {
-                has_changed |= start.read(state, now);
+            if let Some(instance) = self.instances.get_mut(name) {
+                has_changed |= instance.update(state, now);
             } else if let Ok(id) = name.node_id.parse() {
-                let start = self.starts.entry(name.clone()).or_insert(Start::new(id, now));
-                has_changed |= start.read(state, now);
+                let instance = self.instances.entry(name.clone()).or_insert(Instance::new(id, now));
+                has_changed |= instance.update(state, now);
             }
         }
         // A link names no start. The starts of one id are next to each other, the newest last.
         let mut newer = None;
         // Heartbeats take longer to spread in a large fleet.
         let timeout = self.timeout * if states.len() > SMALL_FLEET { 2 } else { 1 };
-        for (name, start) in self.starts.iter_mut().rev() {
-            let is_newest = newer.replace(start.id) != Some(start.id);
-            if *name == self.own {
-                start.life = Life::Alive;
+        for (name, instance) in self.instances.iter_mut().rev() {
+            let is_newest = newer.replace(instance.id) != Some(instance.id);
+            if *name == self.local {
+                instance.status = Status::Alive;
             } else {
-                has_changed |= start.judge(is_newest && linked.contains(&start.id), timeout, now);
+                has_changed |= instance.update_status(
+                    is_newest && linked.contains(&instance.id),
+                    timeout,
+                    now,
+                );
             }
         }
-        let (count, dead_grace) = (self.starts.len(), self.dead_grace);
-        self.starts.retain(|name, start| match start.life {
-            Life::Alive => true,
-            Life::Dead(since) if now - since < dead_grace => true,
-            Life::Dead(_) | Life::Unknown => {
-                start.life = Life::Unknown;
-                states.contains_key(name) || start.is_seedless() && now - start.noticed < dead_grace
+        let (count, dead_grace) = (self.instances.len(), self.dead_grace);
+        self.instances.retain(|name, instance| match instance.status {
+            Status::Alive => true,
+            Status::Dead(since) if now - since < dead_grace => true,
+            Status::Dead(_) | Status::Unknown => {
+                instance.status = Status::Unknown;
+                states.contains_key(name)
+                    || instance.is_seedless() && now - instance.last_seen < dead_grace
             }
         });
-        has_changed || self.starts.len() != count
+        has_changed || self.instances.len() != count
     }
 
     pub(super) fn view(&self) -> View {
-        let member = |start: &Start| {
-            let facts = start.facts.as_ref().filter(|_| start.life != Life::Unknown)?.clone();
-            Some((start.id, Member { id: start.id, facts, alive: start.life == Life::Alive }))
+        let member = |instance: &Instance| {
+            let facts =
+                instance.facts.as_ref().filter(|_| instance.status != Status::Unknown)?.clone();
+            Some((
+                instance.id,
+                Member { id: instance.id, facts, alive: instance.status == Status::Alive },
+            ))
         };
         // Of the starts of one id, the newest comes last and stays.
-        self.starts.values().filter_map(member).collect()
+        self.instances.values().filter_map(member).collect()
     }
 
-    pub(super) fn field(&self, linked: &BTreeSet<NodeId>, now: Instant) -> Field {
-        let (mut field, mut kept_alive) = (Field::default(), 0);
-        for (name, start) in self.starts.iter().filter(|(name, _)| **name != self.own) {
+    pub(super) fn candidates(&self, linked: &BTreeSet<NodeId>, now: Instant) -> Candidates {
+        let (mut peers, mut linked_alive) = (Candidates::default(), 0);
+        for (name, instance) in self.instances.iter().filter(|(name, _)| **name != self.local) {
             let address = name.gossip_advertise_addr;
-            if start.life == Life::Alive {
-                field.alive.push(address);
-                field.rank += usize::from(start.id < self.id);
-                kept_alive += usize::from(start.is_linked);
-            } else if start.is_linked || now - start.noticed <= self.timeout * 2 {
-                field.uncertain.push(address);
+            if instance.status == Status::Alive {
+                peers.alive.push(address);
+                peers.rank += usize::from(instance.id < self.id);
+                linked_alive += usize::from(instance.is_linked);
+            } else if instance.is_linked || now - instance.last_seen <= self.timeout * 2 {
+                peers.uncertain.push(address);
             }
-            field.linked.extend(start.is_linked.then_some(address));
-            if let Life::Dead(since) = start.life {
-                field.dead.push((now - since, address));
+            peers.linked.extend(instance.is_linked.then_some(address));
+            if let Status::Dead(since) = instance.status {
+                peers.dead.push((now - since, address));
             }
         }
-        let is_founder = |(name, start): &(&ChitchatId, &Start)| {
+        let is_dead_seedless = |(name, instance): &(&ChitchatId, &Instance)| {
             let address = name.gossip_advertise_addr;
-            start.life != Life::Alive
-                && start.is_seedless()
-                && address != self.own.gossip_advertise_addr
-                && !field.alive.contains(&address)
+            instance.status != Status::Alive
+                && instance.is_seedless()
+                && address != self.local.gossip_advertise_addr
+                && !peers.alive.contains(&address)
         };
-        let founder = self.starts.iter().filter(is_founder).max_by_key(|(_, start)| start.noticed);
-        field.founder = founder.map(|(name, _)| name.gossip_advertise_addr);
-        field.unlinked = field.alive.len() - kept_alive;
-        field.has_stranger = linked.len() > kept_alive;
-        if !field.dead.is_empty() {
-            let mut taken: BTreeSet<_> = field.alive.iter().copied().collect();
-            taken.insert(self.own.gossip_advertise_addr);
-            field.dead.sort_unstable();
-            field.dead.retain(|(_, address)| taken.insert(*address));
+        let latest = self
+            .instances
+            .iter()
+            .filter(is_dead_seedless)
+            .max_by_key(|(_, instance)| instance.last_seen);
+        peers.seedless = latest.map(|(name, _)| name.gossip_advertise_addr);
+        peers.unlinked = peers.alive.len() - linked_alive;
+        peers.has_unknown_link = linked.len() > linked_alive;
+        if !peers.dead.is_empty() {
+            let mut seen: BTreeSet<_> = peers.alive.iter().copied().collect();
+            seen.insert(self.local.gossip_advertise_addr);
+            peers.dead.sort_unstable();
+            peers.dead.retain(|(_, address)| seen.insert(*address));
         }
-        field
+        peers
     }
 }

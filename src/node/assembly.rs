@@ -27,8 +27,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::bind::Patterns;
-use super::dumps::{Dumps, path_of};
-use super::fleet::{BootstrapMode, Fleet, Machine, first_facts};
+use super::dumps::{Dumps, dump_path};
+use super::fleet::{BootstrapMode, Fleet, Machine, initial_facts};
 use super::lifecycle::Phase;
 use super::meter::Meter;
 use super::overview::History;
@@ -72,26 +72,26 @@ impl Node {
     /// # Errors
     /// When the configuration, a file it names, the data folder or the cluster port cannot be used.
     pub fn start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::start_here(config, None))
+        Box::pin(Self::start_on_system(config, None))
     }
 
     /// Starts a node; in a fleet on a socket that is bound already, beside the other processes of its machine.
-    pub(crate) async fn start_here(
+    pub(crate) async fn start_on_system(
         mut config: Config,
-        given: Option<(Socket, Arc<dyn Machine>)>,
+        fleet_parts: Option<(Socket, Arc<dyn Machine>)>,
     ) -> Result<Self, StartError> {
         config.check()?;
         config.node.host = config.node.host.or_else(machine_name);
         let open = || config.node.data_dir.as_deref().map(RealDisk::open).transpose();
-        let disk = patiently(storage::Error::is_in_use, open).await?;
+        let disk = retry_while_held(storage::Error::is_in_use, open).await?;
         let disk = disk.map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });
-        let (socket, machine) = given.unzip();
+        let (socket, machine) = fleet_parts.unzip();
         let socket = socket.map_or_else(|| Socket::bind(config.node.listen), Ok)?;
         let rng_seed = random()?;
-        let locks = locks(&config);
+        let locks = lock_location(&config);
         let clock = Clock::system();
         let parts = Parts { socket, clock, rng_seed, locks, disk, witness: None };
-        Box::pin(Self::put_together(config, parts, machine)).await
+        Box::pin(Self::from_parts(config, parts, machine)).await
     }
 
     /// Starts a node on the given parts.
@@ -100,59 +100,60 @@ impl Node {
     /// As [`Node::start`].
     #[doc(hidden)]
     pub fn assemble(config: Config, parts: Parts) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::put_together(config, parts, None))
+        Box::pin(Self::from_parts(config, parts, None))
     }
 
-    pub(crate) async fn put_together(
+    pub(crate) async fn from_parts(
         config: Config,
         parts: Parts,
         machine: Option<Arc<dyn Machine>>,
     ) -> Result<Self, StartError> {
         let Parts { socket, clock, rng_seed, locks, disk, witness } = parts;
         let (mut rng, wall) = (StdRng::from_seed(rng_seed), clock.clone());
-        let mut draw = || draw(&mut rng);
-        let fresh = NodeId::from_random(u64::from_le_bytes(first_eight(draw())));
-        let store = open_store(disk, fresh).await?;
+        let mut next_seed = || draw_seed(&mut rng);
+        let new_id = NodeId::from_random(u64::from_le_bytes(first_eight(next_seed())));
+        let store = open_store(disk, new_id).await?;
         let backup = read_backup(&config).await?;
         let generation = store.begin(clock.now().as_millis()).await?;
         let (id, is_durable) = (store.node(), store.is_durable());
         let name = config.node.name.as_ref().map_or_else(|| id.to_string(), ToString::to_string);
-        let (credentials, users) = (config.credentials(draw())?, config.cluster.read_users()?);
+        let (credentials, users) = (config.credentials(next_seed())?, config.cluster.read_users()?);
         let identity = identity(&config, id, &name);
         let is_simulated = matches!(socket, Socket::Simulated(_));
-        let brought = features::own(&config, is_simulated);
-        let (fleet, others) = fleet(&config, &locks, machine, (is_durable, is_simulated));
-        let parts = crate::transport::Parts { socket, rng_seed: draw() };
+        let offer = features::local_offer(&config, is_simulated);
+        let (fleet, others) = init_fleet(&config, &locks, machine, (is_durable, is_simulated));
+        let parts = crate::transport::Parts { socket, rng_seed: next_seed() };
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
-        transport.set_terms(brought.terms(Level::V0_2, &brought.configured, false));
-        let (placement, facts) = introduce(&config, &name, &transport, others);
+        transport.set_capabilities(offer.capabilities(Level::V0_2, &offer.configured, false));
+        let (placement, facts) = describe_node(&config, &name, &transport, others);
         let membership = start_gossip(&config, &transport, generation, facts).await?;
         let parts = consensus::Parts {
             config: config.consensus.clone(),
-            timing: Timing::of(&brought.configured),
-            voting: Voting::of(&brought.configured),
+            timing: Timing::from_settings(&offer.configured),
+            voting: Voting::from_settings(&offer.configured),
             limits: limits(&config),
             store,
             placement,
             transport: transport.clone(),
             submission_max: submission_max(&config),
             clock,
-            rng_seed: draw(),
-            host: patiently(host_is_held, || hold(&config, &locks, id, is_durable)).await?,
+            rng_seed: next_seed(),
+            host: retry_while_held(is_lock_held, || lock_node(&config, &locks, id, is_durable))
+                .await?,
             witness,
         };
-        let consensus = Consensus::start_with(parts, brought).await?;
-        let positions = Arc::new(messages::Written::of(&consensus));
+        let consensus = Consensus::start_with(parts, offer).await?;
+        let positions = Arc::new(messages::LogPositions::new(&consensus));
         let pubsub = PubSub::start(config.pubsub.clone(), transport.clone(), generation, positions);
         let node = Self(Arc::new(Inner {
             id,
-            notify: AtomicU16::new(config.node.notify_keyspace_events.bits()),
+            notify_bits: AtomicU16::new(config.node.notify_keyspace_events.bits()),
             is_notifying: Mutex::new(false),
             patterns: Patterns::new(&config.bind),
             tunnels: crate::tunnel::Tunnels::new(transport.clone()),
-            held: super::local_claims::LocalClaims::default(),
-            dumps: Dumps::new(path_of(&config, fleet.folder.as_deref(), id), wall.clone()),
+            local_claims: super::local_claims::LocalClaims::default(),
+            dumps: Dumps::new(dump_path(&config, fleet.folder.as_deref(), id), wall.clone()),
             ports: super::ports::Addresses::default(),
             users_file: Mutex::new(users.map(Arc::new)),
             config,
@@ -167,10 +168,10 @@ impl Node {
             history: History::new(wall),
             phase: watch::Sender::new(Phase::Joining),
             failure: watch::Sender::new(None),
-            succession: OnceLock::new(),
-            stalled: Mutex::new(None),
+            leave_hook: OnceLock::new(),
+            stalled_since: Mutex::new(None),
         }));
-        begin(&node, incoming, backup);
+        spawn_tasks(&node, incoming, backup);
         Ok(node)
     }
 }
@@ -178,11 +179,11 @@ impl Node {
 /// Draws 32 unpredictable bytes.
 pub(crate) fn random() -> Result<[u8; 32], StartError> {
     let mut bytes = [0; 32];
-    let filled = rand::rngs::SysRng.try_fill_bytes(&mut bytes);
-    filled.map(|()| bytes).map_err(|error| StartError::Random(error.to_string()))
+    let result = rand::rngs::SysRng.try_fill_bytes(&mut bytes);
+    result.map(|()| bytes).map_err(|error| StartError::Random(error.to_string()))
 }
 
-fn draw(rng: &mut StdRng) -> [u8; 32] {
+fn draw_seed(rng: &mut StdRng) -> [u8; 32] {
     let mut bytes = [0; 32];
     rng.fill_bytes(&mut bytes);
     bytes
@@ -196,22 +197,22 @@ async fn start_gossip(
     facts: Facts,
 ) -> Result<Membership, StartError> {
     let (cluster, node) = (config.cluster.id.clone(), transport.identity().node);
-    let own = Own { cluster, node, generation, address: transport.advertised() };
+    let local = Own { cluster, node, generation, address: transport.advertised() };
     let mut seeds = config.node.seeds.clone();
     seeds.retain(|seed| seed.parse::<SocketAddr>().is_ok());
-    Ok(Membership::start(config.membership.clone(), own, gossip::wire(transport), seeds, facts)
+    Ok(Membership::start(config.membership.clone(), local, gossip::wire(transport), seeds, facts)
         .await?)
 }
 
 /// The node's part in a fleet, and the facts that it tells of that.
-fn fleet(
+fn init_fleet(
     config: &Config,
     locks: &Place,
     machine: Option<Arc<dyn Machine>>,
     (is_durable, is_simulated): (bool, bool),
 ) -> (Fleet, BTreeMap<String, String>) {
-    let founds = (BootstrapMode::of(config) == BootstrapMode::Any).then_some(0);
-    let mut facts = first_facts(config, is_durable, locks.boot(), founds);
+    let stored_index = (BootstrapMode::from_config(config) == BootstrapMode::Any).then_some(0);
+    let mut facts = initial_facts(config, is_durable, locks.boot_id(), stored_index);
     if !is_simulated {
         facts.extend(overview::process_facts());
     }
@@ -228,20 +229,20 @@ fn identity(config: &Config, node: NodeId, name: &str) -> Identity {
 }
 
 /// Starts the tasks of a node.
-fn begin(node: &Node, incoming: Incoming, backup: Option<Backup>) {
+fn spawn_tasks(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     if let Some(machine) = &node.0.fleet.machine {
         machine.attach(node);
     }
-    let accepting = tokio::spawn(accept(node.clone(), incoming));
-    let living = tokio::spawn(lifecycle::run(node.clone(), backup));
-    let telling = tokio::spawn(events::run(node.clone(), node.consensus().notices()));
-    let tasks = (accepting, living, telling, tokio::spawn(notify::run(node.clone())));
+    let accept_task = tokio::spawn(accept(node.clone(), incoming));
+    let lifecycle_task = tokio::spawn(lifecycle::run(node.clone(), backup));
+    let event_task = tokio::spawn(events::run(node.clone(), node.consensus().notices()));
+    let tasks = (accept_task, lifecycle_task, event_task, tokio::spawn(notify::run(node.clone())));
     tokio::spawn(lifecycle::watch_failures(node.clone(), tasks));
-    tokio::spawn(gossip::tell_links(node.clone()));
+    tokio::spawn(gossip::report_links(node.clone()));
     tokio::spawn(super::local_claims::run(node.clone()));
     tokio::spawn(super::drain::run(node.clone()));
     tokio::spawn(super::tunnels::run(node.clone()));
-    tokio::spawn(overview::answer(node.clone()));
+    tokio::spawn(overview::serve(node.clone()));
     tokio::spawn(super::memory::watch(node.clone()));
     tokio::spawn(super::users::run(node.clone()));
     tokio::spawn(super::cache::run(node.clone()));
@@ -249,7 +250,7 @@ fn begin(node: &Node, incoming: Incoming, backup: Option<Backup>) {
 }
 
 /// Where a process of this machine holds its lock.
-fn locks(config: &Config) -> Place {
+fn lock_location(config: &Config) -> Place {
     if let Some(folder) = &config.node.lock_dir {
         return Place::Folder(folder.clone());
     }
@@ -263,30 +264,35 @@ fn locks(config: &Config) -> Place {
 }
 
 /// How long the start waits for locks of the process before it, which a kill does not end at once.
-const PREDECESSOR_MAX: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Tries again for a while as long as `is_held` says that another process is in the way.
-async fn patiently<T, E>(
+async fn retry_while_held<T, E>(
     is_held: impl Fn(&E) -> bool,
     mut attempt: impl FnMut() -> Result<T, E>,
 ) -> Result<T, E> {
-    let until = Instant::now() + PREDECESSOR_MAX;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match attempt() {
-            Err(error) if is_held(&error) && Instant::now() < until => {
+            Err(error) if is_held(&error) && Instant::now() < deadline => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
-            ended => return ended,
+            result => return result,
         }
     }
 }
 
-const fn host_is_held(error: &host::Error) -> bool {
+const fn is_lock_held(error: &host::Error) -> bool {
     matches!(error, host::Error::Held { .. })
 }
 
 /// Takes the node's lock. Without a folder of the operator's choice, a node goes on without one.
-fn hold(config: &Config, locks: &Place, id: NodeId, is_durable: bool) -> Result<Host, host::Error> {
+fn lock_node(
+    config: &Config,
+    locks: &Place,
+    id: NodeId,
+    is_durable: bool,
+) -> Result<Host, host::Error> {
     match locks.hold(id, is_durable) {
         Err(error @ (host::Error::Folder { .. } | host::Error::Unsafe { .. }))
             if config.node.lock_dir.is_none() =>
@@ -294,7 +300,7 @@ fn hold(config: &Config, locks: &Place, id: NodeId, is_durable: bool) -> Result<
             tracing::warn!(%error, "cannot hold a lock file, so other processes cannot prove this one dead if it crashes");
             Ok(Host::nowhere())
         }
-        held => held,
+        result => result,
     }
 }
 
@@ -314,19 +320,19 @@ const fn limits(config: &Config) -> Limits {
 }
 
 /// Opens what the node keeps, and reads the log back.
-async fn open_store(disk: Option<Arc<dyn Disk>>, fresh: NodeId) -> Result<Store, StartError> {
+async fn open_store(disk: Option<Arc<dyn Disk>>, new_id: NodeId) -> Result<Store, StartError> {
     let Some(disk) = disk else {
-        return Ok(Store::in_memory(fresh));
+        return Ok(Store::in_memory(new_id));
     };
     if !disk.is_blocking() {
-        return Ok(Store::open(disk, fresh)?);
+        return Ok(Store::open(disk, new_id)?);
     }
-    let opened = tokio::task::spawn_blocking(move || Store::open(disk, fresh)).await;
+    let opened = tokio::task::spawn_blocking(move || Store::open(disk, new_id)).await;
     Ok(opened.map_err(|_| storage::Error::Ended)??)
 }
 
 /// What the node tells of itself to the log, and to gossip.
-fn introduce(
+fn describe_node(
     config: &Config,
     name: &str,
     transport: &Transport,
@@ -334,7 +340,7 @@ fn introduce(
 ) -> (Placement, Facts) {
     let address = transport.advertised();
     let (host, zone) = (config.node.host.clone().unwrap_or_default(), config.node.zone.clone());
-    let state = lifecycle::first_state(config);
+    let state = lifecycle::initial_state(config);
     let facts = Facts {
         host: host.clone(),
         zone: zone.clone(),
@@ -361,9 +367,9 @@ fn first_eight(bytes: [u8; 32]) -> [u8; 8] {
 fn submission_max(config: &Config) -> usize {
     const ENVELOPE: u64 = 1024 * 1024;
     let frames = &config.transport.frame_max;
-    let most =
+    let limit =
         frames.append.min(frames.forward).min(frames.follow).as_u64().saturating_sub(ENVELOPE / 2);
-    usize::try_from(most).unwrap_or(usize::MAX)
+    usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
 /// Hands each incoming stream to its module.

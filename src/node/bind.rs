@@ -35,25 +35,25 @@ pub enum BindTo {
 
 impl Bind {
     /// What is wrong with the pattern, if anything is.
-    pub(crate) fn mistake(&self, key_max: u64) -> Option<&'static str> {
+    pub(crate) fn pattern_error(&self, key_max: u64) -> Option<&'static str> {
         let bytes = self.key.as_bytes();
         if bytes.is_empty() || bytes.len() as u64 > key_max {
             return Some("a pattern of 1 to cluster.key_max bytes");
         }
-        let (mut at, mut is_open) = (0usize, false);
-        while let Some(byte) = bytes.get(at) {
+        let (mut index, mut in_brackets) = (0usize, false);
+        while let Some(byte) = bytes.get(index) {
             match byte {
-                b'\\' => at = at.saturating_add(1),
-                b'[' => is_open = true,
-                b']' => is_open = false,
+                b'\\' => index = index.saturating_add(1),
+                b'[' => in_brackets = true,
+                b']' => in_brackets = false,
                 _ => {}
             }
-            at = at.saturating_add(1);
+            index = index.saturating_add(1);
         }
-        if at > bytes.len() {
+        if index > bytes.len() {
             return Some("a pattern, because nothing follows its last '\\'");
         }
-        is_open.then_some("a pattern, because its '[' is not closed")
+        in_brackets.then_some("a pattern, because its '[' is not closed")
     }
 }
 
@@ -95,7 +95,7 @@ mod tests {
         Bind { key: key.to_owned(), to }
     }
 
-    fn to(patterns: &Patterns, request: &str) -> Option<BindTo> {
+    fn owner_of(patterns: &Patterns, request: &str) -> Option<BindTo> {
         let words: Vec<_> = request.split(' ').map(|word| word.to_owned().into()).collect();
         patterns.to(&Command::parse(&words).unwrap())
     }
@@ -140,18 +140,18 @@ mod tests {
             ("MSET rooms 1 other 2", None),
             ("MSETNX other 1 rooms 2", None),
         ] {
-            assert_eq!(to(&patterns, request), expected, "{request}");
+            assert_eq!(owner_of(&patterns, request), expected, "{request}");
         }
-        assert_eq!(to(&Patterns::default(), "SET n:1 v"), None);
+        assert_eq!(owner_of(&Patterns::default(), "SET n:1 v"), None);
     }
 
     #[test]
-    fn a_pattern_that_can_only_be_a_mistake_is_named() {
+    fn invalid_patterns_are_rejected() {
         for good in ["a", "*", "a[bc]?", "\\[a", "a\\\\", "[\\]]"] {
-            assert_eq!(rule(good, BindTo::Node).mistake(64), None, "{good}");
+            assert_eq!(rule(good, BindTo::Node).pattern_error(64), None, "{good}");
         }
         for bad in ["", "a[b", "a\\", &"x".repeat(65)] {
-            assert!(rule(bad, BindTo::Node).mistake(64).is_some(), "{bad}");
+            assert!(rule(bad, BindTo::Node).pattern_error(64).is_some(), "{bad}");
         }
     }
 }

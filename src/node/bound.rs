@@ -74,13 +74,13 @@ impl Node {
             return;
         }
         each_operation(requests, |operation| {
-            let is_free = operation.binding == Binding::None;
+            let is_unbound = operation.binding == Binding::None;
             if let Command::Script(ScriptCommand::Run(run)) = &mut operation.command {
-                let node = |(pattern, _)| (pattern, Binding::Node);
-                run.bindings = patterns.all().filter(|_| is_free).map(node).collect();
+                let to_node = |(pattern, _)| (pattern, Binding::Node);
+                run.bindings = patterns.all().filter(|_| is_unbound).map(to_node).collect();
             }
             if let Some(BindTo::Connection | BindTo::Node) =
-                is_free.then(|| patterns.to(&operation.command)).flatten()
+                is_unbound.then(|| patterns.to(&operation.command)).flatten()
             {
                 operation.binding = Binding::Node;
             }

@@ -15,38 +15,38 @@ use crate::consensus::Tracker;
 use crate::time::beat;
 
 /// How often reads are reported, and how often a node without eviction looks at the policy.
-const REPORT: Duration = Duration::from_millis(100);
-const LOOK: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_millis(100);
+const POLICY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a node with caching clients confirms that it has all writes, and for how long it may fail.
-const CONFIRM: Duration = Duration::from_millis(250);
-const STALE_MAX: Duration = Duration::from_millis(1500);
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(250);
+const STALENESS_MAX: Duration = Duration::from_millis(1500);
 
 impl Node {
     /// Adds a client that caches what it reads.
     pub(crate) fn track(&self) -> Tracker {
         let (tracker, is_first) = self.consensus().trackers().open();
         if is_first {
-            tokio::spawn(watch_contact(self.clone()));
+            tokio::spawn(watch_staleness(self.clone()));
         }
         tracker
     }
 }
 
 /// Confirms reads while there are caching clients. That fails without a leader, and also if this node falls behind.
-async fn watch_contact(node: Node) {
+async fn watch_staleness(node: Node) {
     let (consensus, mut fresh_at) = (node.consensus(), Instant::now());
-    while consensus.trackers().stays_watched() {
-        let (asked, deadline) = (Instant::now(), fresh_at + STALE_MAX);
+    while consensus.trackers().keep_watching() {
+        let (started, deadline) = (Instant::now(), fresh_at + STALENESS_MAX);
         if let Ok(Ok(_)) = timeout_at(deadline, consensus.confirm_read_by(deadline)).await {
-            fresh_at = asked;
+            fresh_at = started;
         } else {
             // What clients read from now on is confirmed later than this.
             fresh_at = Instant::now();
-            consensus.trackers().tell_cut_off();
+            consensus.trackers().mark_cut_off();
             tracing::debug!("no contact with the leader; told clients to drop their caches");
         }
-        sleep_until(asked + CONFIRM).await;
+        sleep_until(started + CONFIRM_INTERVAL).await;
     }
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn run(node: Node) {
     let consensus = node.consensus();
     while node.phase() != Phase::Leaving && node.0.failure.borrow().is_none() {
         if !consensus.has_eviction() {
-            beat::next(LOOK).await;
+            beat::next(POLICY_POLL_INTERVAL).await;
             continue;
         }
         let keys = consensus.take_unreported();
@@ -67,6 +67,6 @@ pub(super) async fn run(node: Node) {
             }
         }
         let is_evicting = consensus.evict_beyond_limit().await;
-        if is_evicting { sleep(REPORT / 20) } else { beat::next(REPORT) }.await;
+        if is_evicting { sleep(REPORT_INTERVAL / 20) } else { beat::next(REPORT_INTERVAL) }.await;
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::lifecycle::Phase;
-use super::local_claims::Asking;
+use super::local_claims::PendingClaim;
 use super::{Error, Node};
 use crate::command::settings::Setting;
 use crate::command::{self, ClaimCommand, Command, Reply};
@@ -47,7 +47,7 @@ pub struct Claim {
     saved: Option<Bytes>,
     is_given_up: bool,
     /// Its sender is dropped when the claim ends.
-    held: watch::Receiver<()>,
+    lost_rx: watch::Receiver<()>,
 }
 
 /// Where a name lives.
@@ -69,7 +69,7 @@ pub struct Vacant {
     prefix: Bytes,
     vacancies: watch::Receiver<Vacancies>,
     /// How far it has told.
-    told: Vacancies,
+    cursor: Vacancies,
 }
 
 impl Claim {
@@ -103,7 +103,7 @@ impl Claim {
     /// Tells whether this node knows that the claim has ended.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        self.held.has_changed().is_err()
+        self.lost_rx.has_changed().is_err()
     }
 
     /// Waits until this node knows that the claim has ended, also by [`Claim::release`] or [`Claim::finish`]. A node that is cut
@@ -112,8 +112,8 @@ impl Claim {
     /// # Cancel safety
     /// Safe.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut held = self.held.clone();
-        async move { while held.changed().await.is_ok() {} }
+        let mut lost_rx = self.lost_rx.clone();
+        async move { while lost_rx.changed().await.is_ok() {} }
     }
 
     /// Replaces the saved state. The next owner gets it.
@@ -125,7 +125,7 @@ impl Claim {
     /// It may still take effect.
     pub async fn save(&self, state: Bytes) -> Result<(), ClaimError> {
         self.node.check_size("state", &state, Setting::ValueMax)?;
-        self.ask(ClaimCommand::Save { name: self.name.clone(), epoch: self.epoch, state }).await
+        self.submit(ClaimCommand::Save { name: self.name.clone(), epoch: self.epoch, state }).await
     }
 
     /// Frees the name. With a state, it saves in the same step.
@@ -138,7 +138,7 @@ impl Claim {
     pub async fn release(&self, state: Option<Bytes>) -> Result<(), ClaimError> {
         self.node.check_size("state", state.as_deref().unwrap_or_default(), Setting::ValueMax)?;
         let (name, epoch) = (self.name.clone(), Some(self.epoch));
-        self.ask(ClaimCommand::Release { name, epoch, state }).await
+        self.submit(ClaimCommand::Release { name, epoch, state }).await
     }
 
     /// Deletes the name and its saved state.
@@ -149,14 +149,15 @@ impl Claim {
     /// # Cancel safety
     /// It may still take effect.
     pub async fn finish(&self) -> Result<(), ClaimError> {
-        self.ask(ClaimCommand::Finish { name: self.name.clone(), epoch: self.epoch }).await
+        self.submit(ClaimCommand::Finish { name: self.name.clone(), epoch: self.epoch }).await
     }
 
-    async fn ask(&self, command: ClaimCommand) -> Result<(), ClaimError> {
-        let is_last = !matches!(command, ClaimCommand::Save { .. });
-        let is_done = !self.is_lost() && self.node.ask_claim(command).await? == Reply::Integer(1);
-        if is_last || !is_done {
-            self.node.0.held.end(&self.name, self.epoch);
+    async fn submit(&self, command: ClaimCommand) -> Result<(), ClaimError> {
+        let ends_claim = !matches!(command, ClaimCommand::Save { .. });
+        let is_done =
+            !self.is_lost() && self.node.submit_claim(command).await? == Reply::Integer(1);
+        if ends_claim || !is_done {
+            self.node.0.local_claims.end(&self.name, self.epoch);
         }
         let name = || String::from_utf8_lossy(&self.name).into_owned();
         is_done.then_some(()).ok_or_else(|| ClaimError::Lost { name: name(), epoch: self.epoch })
@@ -165,7 +166,7 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        self.node.0.held.let_go(&self.name, self.epoch);
+        self.node.0.local_claims.queue_release(&self.name, self.epoch);
     }
 }
 
@@ -197,14 +198,14 @@ impl Node {
         self.check_size("name", name, Setting::KeyMax)?;
         self.raise_epochs().await?;
         let name = Bytes::copy_from_slice(name);
-        let Some(asking) = Asking::begin(self, &name).await? else { return Ok(None) };
-        let known = self.0.held.highest_epoch();
-        let reply = self.ask_claim(ClaimCommand::Take { name: name.clone(), keep }).await;
+        let Some(pending) = PendingClaim::begin(self, &name).await? else { return Ok(None) };
+        let highest_epoch = self.0.local_claims.highest_epoch();
+        let reply = self.submit_claim(ClaimCommand::Take { name: name.clone(), keep }).await;
         let reply = match reply {
             Ok(Reply::Array(reply)) => reply,
             Err(error @ ClaimError::Unanswered(Error::Unknown)) => return Err(error),
             other => {
-                asking.refused();
+                pending.refused();
                 return other.map(|_| None);
             }
         };
@@ -213,19 +214,19 @@ impl Node {
         };
         let saved = if let Reply::Bulk(saved) = saved { Some(saved.clone()) } else { None };
         let (epoch, is_given_up) = (epoch.cast_unsigned(), *given_up == Reply::Integer(1));
-        if epoch <= known {
+        if epoch <= highest_epoch {
             // This node went to another cluster meanwhile, which has yet to raise its epochs. Dropping `asking` frees the name.
             return Err(Error::TryAgain.into());
         }
         if is_given_up {
-            self.note_given_up(&name);
+            self.record_discarded_state(&name);
         } else if let Reply::Integer(former) = former
             && !is_marker(&name)
         {
-            self.0.held.count_move(former.cast_unsigned(), &name);
+            self.0.local_claims.count_move(former.cast_unsigned(), &name);
         }
-        let held = asking.granted(epoch);
-        Ok(Some(Claim { node: self.clone(), name, epoch, saved, is_given_up, held }))
+        let lost_rx = pending.granted(epoch);
+        Ok(Some(Claim { node: self.clone(), name, epoch, saved, is_given_up, lost_rx }))
     }
 
     /// Tells who owns a name. Cost: one linearizable read.
@@ -260,31 +261,36 @@ impl Node {
     #[must_use]
     pub fn vacant(&self, prefix: &[u8]) -> Vacant {
         let (node, prefix) = (self.clone(), Bytes::copy_from_slice(prefix));
-        Vacant { node, prefix, vacancies: self.consensus().vacancies(), told: Vacancies::default() }
+        Vacant {
+            node,
+            prefix,
+            vacancies: self.consensus().vacancies(),
+            cursor: Vacancies::default(),
+        }
     }
 
     /// Has the cluster go on above the highest epoch that this node knows. That needs a write only after a split or a recovery.
     pub(super) async fn raise_epochs(&self) -> Result<(), ClaimError> {
-        let above = self.0.held.highest_epoch();
+        let above = self.0.local_claims.highest_epoch();
         if self.consensus().with_claims(|claims, _| claims.last_epoch()) < above {
-            self.ask_claim(ClaimCommand::RaiseEpochs { above }).await?;
+            self.submit_claim(ClaimCommand::RaiseEpochs { above }).await?;
         }
         Ok(())
     }
 
-    async fn ask_claim(&self, command: ClaimCommand) -> Result<Reply, ClaimError> {
+    async fn submit_claim(&self, command: ClaimCommand) -> Result<Reply, ClaimError> {
         // Without the box, a caller's future nests deeper than the compiler's default recursion limit.
         let reply = Box::pin(self.command(Command::Claim(command))).await?;
         if let Reply::Error(error) = reply { Err(ClaimError::Refused(error)) } else { Ok(reply) }
     }
 
-    fn check_size(&self, what: &str, bytes: &[u8], setting: Setting) -> Result<(), ClaimError> {
+    fn check_size(&self, label: &str, bytes: &[u8], setting: Setting) -> Result<(), ClaimError> {
         let (size, limit, key) = (bytes.len(), self.settings().count(setting), setting.key());
         if size <= limit {
             return Ok(());
         }
         let text = format!(
-            "ERR a claim's {what} of {size} bytes exceeds the limit of {limit} bytes; raise {key} to allow it"
+            "ERR a claim's {label} of {size} bytes exceeds the limit of {limit} bytes; raise {key} to allow it"
         );
         Err(ClaimError::Refused(command::Error::Text(text.into())))
     }
@@ -303,15 +309,15 @@ impl Vacant {
     /// Safe.
     pub async fn next(&mut self) -> Option<Bytes> {
         while self.node.phase() < Phase::Leaving {
-            let state = self.vacancies.borrow_and_update().state;
-            let after = if state == self.told.state { self.told.last } else { 0 };
+            let generation = self.vacancies.borrow_and_update().generation;
+            let after = if generation == self.cursor.generation { self.cursor.last } else { 0 };
             let (last, name) = self.node.consensus().with_claims(|claims, _| {
-                let found = claims
+                let vacancy = claims
                     .vacant(after)
                     .find(|(_, name)| name.starts_with(&self.prefix) && !is_marker(name));
-                found.map_or((claims.vacated(), None), |(at, name)| (at, Some(name.clone())))
+                vacancy.map_or((claims.last_vacancy(), None), |(at, name)| (at, Some(name.clone())))
             });
-            self.told = Vacancies { state, last };
+            self.cursor = Vacancies { generation, last };
             if name.is_some() {
                 return name;
             }

@@ -13,16 +13,16 @@ use super::lifecycle::Phase;
 use crate::membership::{Facts, State};
 
 /// Set by a node that drains, and that may vote by its configuration.
-const DRAINS: &str = "drains";
+const DRAIN_FACT: &str = "drains";
 /// Leaders of release 0.3.0 know only this fact. It is false while another node stays.
-const VOTE: &str = "vote";
+const VOTE_FACT: &str = "vote";
 /// How long [`Node::drain`] waits for the vote to move.
-const WAIT_MAX: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(20);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns whether a member drains. It may then vote, whatever its fact `vote` says.
 pub(super) fn is_draining(facts: &Facts) -> bool {
-    facts.others.contains_key(DRAINS)
+    facts.others.contains_key(DRAIN_FACT)
 }
 
 impl Node {
@@ -39,23 +39,23 @@ impl Node {
     pub fn drain(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             if self.0.config.node.vote {
-                self.0.membership.put(DRAINS, "true").await;
+                self.0.membership.put(DRAIN_FACT, "true").await;
             }
-            let until = Instant::now() + WAIT_MAX;
-            let waits = || self.phase() < Phase::Leaving && self.0.consensus.votes();
-            while waits() && self.does_another_stay() && Instant::now() < until {
-                sleep(POLL).await;
+            let deadline = Instant::now() + DRAIN_TIMEOUT;
+            let still_votes = || self.phase() < Phase::Leaving && self.0.consensus.votes();
+            while still_votes() && self.has_staying_peer() && Instant::now() < deadline {
+                sleep(POLL_INTERVAL).await;
             }
         })
     }
 
     /// Returns whether another member could vote, and neither drains nor leaves.
-    fn does_another_stay(&self) -> bool {
+    fn has_staying_peer(&self) -> bool {
         let (view, sessions) = (self.0.membership.view(), self.0.consensus.sessions());
         let others: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
         view.values().filter(|it| it.id != self.0.id && others.contains(&it.id)).any(|member| {
             let facts = &member.facts;
-            let may_vote = facts.others.get(VOTE).is_none_or(|vote| vote != "false");
+            let may_vote = facts.others.get(VOTE_FACT).is_none_or(|vote| vote != "false");
             member.alive && may_vote && facts.state != State::Leaving && !is_draining(facts)
         })
     }
@@ -71,9 +71,9 @@ pub(super) async fn run(node: Node) {
         let draining: Vec<_> = draining.collect();
         node.0.consensus.set_draining(&draining);
         let drains = draining.contains(&node.0.id);
-        if drains && offers_vote == node.does_another_stay() {
+        if drains && offers_vote == node.has_staying_peer() {
             offers_vote = !offers_vote;
-            node.0.membership.put(VOTE, &offers_vote.to_string()).await;
+            node.0.membership.put(VOTE_FACT, &offers_vote.to_string()).await;
         }
         tokio::select! {
             biased;

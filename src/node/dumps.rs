@@ -26,12 +26,12 @@ pub(crate) struct Dumps {
     /// None if the node has no folder at all.
     pub(crate) path: Option<PathBuf>,
     clock: Clock,
-    report: Mutex<Report>,
+    status: Mutex<SaveStatus>,
 }
 
 /// What `LASTSAVE` and `INFO` tell.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Report {
+pub(crate) struct SaveStatus {
     /// Since when a file is being saved or sent.
     pub(crate) busy_since: Option<Instant>,
     /// When the last file was saved, or else when the node started.
@@ -40,7 +40,7 @@ pub(crate) struct Report {
     pub(crate) revision: u64,
     pub(crate) saves: u64,
     /// How long the last attempt took.
-    pub(crate) took: Option<Duration>,
+    pub(crate) last_duration: Option<Duration>,
     pub(crate) has_failed: bool,
 }
 
@@ -49,39 +49,43 @@ pub(crate) struct Report {
 pub(crate) struct Permit(Arc<Dumps>);
 
 /// Where a node saves. Nodes without a data folder share the folder of the machine, so the name has their id.
-pub(super) fn path_of(config: &Config, machine: Option<&Path>, id: NodeId) -> Option<PathBuf> {
+pub(super) fn dump_path(
+    config: &Config,
+    shared_folder: Option<&Path>,
+    id: NodeId,
+) -> Option<PathBuf> {
     let path = match &config.node.data_dir {
         Some(folder) => folder.join("dump.rdb"),
-        None => machine?.join(format!("dump-{id}.rdb")),
+        None => shared_folder?.join(format!("dump-{id}.rdb")),
     };
     Some(std::path::absolute(&path).unwrap_or(path))
 }
 
 impl Dumps {
     pub(crate) fn new(path: Option<PathBuf>, clock: Clock) -> Arc<Self> {
-        let report = Report {
+        let status = SaveStatus {
             busy_since: None,
             saved_at: clock.now(),
             revision: 0,
             saves: 0,
-            took: None,
+            last_duration: None,
             has_failed: false,
         };
-        Arc::new(Self { path, clock, report: Mutex::new(report) })
+        Arc::new(Self { path, clock, status: Mutex::new(status) })
     }
 
-    pub(crate) fn report(&self) -> Report {
-        *self.report.lock()
+    pub(crate) fn status(&self) -> SaveStatus {
+        *self.status.lock()
     }
 
     /// None while another file is being made.
     pub(crate) fn permit(self: Arc<Self>) -> Option<Permit> {
-        if self.report.lock().begin() { Some(Permit(self)) } else { None }
+        if self.status.lock().try_begin() { Some(Permit(self)) } else { None }
     }
 }
 
-impl Report {
-    fn begin(&mut self) -> bool {
+impl SaveStatus {
+    fn try_begin(&mut self) -> bool {
         let is_free = self.busy_since.is_none();
         self.busy_since.get_or_insert_with(Instant::now);
         is_free
@@ -90,62 +94,63 @@ impl Report {
 
 impl Permit {
     /// Writes the pieces of a file that began at `revision`, and notes the outcome. Blocks.
-    pub(crate) fn save(self, pieces: mpsc::Receiver<Bytes>, revision: u64) -> io::Result<()> {
+    pub(crate) fn save(self, chunks: mpsc::Receiver<Bytes>, revision: u64) -> io::Result<()> {
         let path = self
             .0
             .path
             .as_deref()
             .ok_or_else(|| io::Error::other("this node has no folder; set node.data_dir"));
-        let saved = path.and_then(|path| {
-            let named = |error: io::Error| io::Error::other(format!("{}: {error}", path.display()));
-            replace(path, pieces).map_err(named)
+        let result = path.and_then(|path| {
+            let with_path =
+                |error: io::Error| io::Error::other(format!("{}: {error}", path.display()));
+            write_atomically(path, chunks).map_err(with_path)
         });
-        if let Err(error) = &saved {
+        if let Err(error) = &result {
             tracing::error!(%error, "the RDB file was not saved");
         }
-        let mut report = self.0.report.lock();
-        (report.took, report.has_failed) =
-            (report.busy_since.map(|it| it.elapsed()), saved.is_err());
-        if saved.is_ok() {
-            (report.saved_at, report.revision) = (self.0.clock.now(), revision);
-            report.saves = report.saves.saturating_add(1);
+        let mut status = self.0.status.lock();
+        (status.last_duration, status.has_failed) =
+            (status.busy_since.map(|it| it.elapsed()), result.is_err());
+        if result.is_ok() {
+            (status.saved_at, status.revision) = (self.0.clock.now(), revision);
+            status.saves = status.saves.saturating_add(1);
         }
-        drop(report);
-        saved
+        drop(status);
+        result
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.0.report.lock().busy_since = None;
+        self.0.status.lock().busy_since = None;
     }
 }
 
 /// Writes a file that only this user can read. It gets its name when it is whole and on disk.
-fn replace(path: &Path, mut pieces: mpsc::Receiver<Bytes>) -> io::Result<()> {
-    let part = path.with_extension("rdb.part");
+fn write_atomically(path: &Path, mut chunks: mpsc::Receiver<Bytes>) -> io::Result<()> {
+    let temp_path = path.with_extension("rdb.part");
     let mut options = OpenOptions::new();
     // A crash may have left one. It is not opened: in a shared folder it could be a link.
-    let _absent = fs::remove_file(&part);
+    let _absent = fs::remove_file(&temp_path);
     options.write(true).create_new(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let written = options.open(&part).and_then(|mut file| {
+    let result = options.open(&temp_path).and_then(|mut file| {
         loop {
-            let piece = pieces.blocking_recv().ok_or(io::ErrorKind::UnexpectedEof)?;
-            file.write_all(&piece)?;
-            if FileWriter::is_end(&piece) && pieces.blocking_recv().is_none() {
+            let chunk = chunks.blocking_recv().ok_or(io::ErrorKind::UnexpectedEof)?;
+            file.write_all(&chunk)?;
+            if FileWriter::is_end(&chunk) && chunks.blocking_recv().is_none() {
                 break;
             }
         }
         file.sync_all()?;
-        fs::rename(&part, path)
+        fs::rename(&temp_path, path)
     });
-    if written.is_err() {
+    if result.is_err() {
         // The next save tries again.
-        let _left = fs::remove_file(&part);
+        let _ignored = fs::remove_file(&temp_path);
     }
-    written?;
+    result?;
     match path.parent().filter(|_| cfg!(unix)) {
         Some(folder) => fs::File::open(folder)?.sync_all(),
         None => Ok(()),
@@ -161,11 +166,12 @@ impl Node {
     pub(crate) async fn libraries_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.confirm(self.consensus().deadline()).await?;
         let snapshot = self.consensus().with_state(Keyspace::snapshot);
-        let (outbox, pieces) = mpsc::channel(1);
-        let _writing = tokio::task::spawn_blocking(move || {
+        let (sender, chunks) = mpsc::channel(1);
+        let _task = tokio::task::spawn_blocking(move || {
             // A receiver that has gone does not need the rest.
-            let _all = snapshot.libraries_file().try_for_each(|piece| outbox.blocking_send(piece));
+            let _ignored =
+                snapshot.libraries_file().try_for_each(|chunk| sender.blocking_send(chunk));
         });
-        Ok(pieces)
+        Ok(chunks)
     }
 }

@@ -17,9 +17,9 @@ use crate::keyspace::Taken;
 use crate::time::beat;
 
 /// How many events wait for a listener; the oldest give way.
-const WAITING_MAX: usize = 1024;
+const CHANNEL_CAPACITY: usize = 1024;
 /// How often the node looks who leads.
-const TICK: Duration = Duration::from_millis(100);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Something that an application must know.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub enum Event {
 /// The events of a node from the moment when this was made.
 #[derive(Debug)]
 pub struct Events {
-    inbox: broadcast::Receiver<Event>,
+    receiver: broadcast::Receiver<Event>,
     phase: watch::Receiver<Phase>,
 }
 
@@ -89,7 +89,7 @@ impl Events {
     pub async fn next(&mut self) -> Option<Event> {
         tokio::select! {
             biased;
-            event = self.inbox.recv() => match event {
+            event = self.receiver.recv() => match event {
                 Ok(event) => Some(event),
                 Err(RecvError::Lagged(count)) => Some(Event::Missed { count }),
                 Err(RecvError::Closed) => None,
@@ -104,60 +104,60 @@ impl Node {
     /// many it missed.
     #[must_use]
     pub fn events(&self) -> Events {
-        Events { inbox: self.0.events.subscribe(), phase: self.0.phase.subscribe() }
+        Events { receiver: self.0.events.subscribe(), phase: self.0.phase.subscribe() }
     }
 
-    pub(super) fn tell(&self, event: Event) {
-        self.note_event(&event);
+    pub(super) fn emit(&self, event: Event) {
+        self.record_event(&event);
         // There may be no listener.
-        let _nobody = self.0.events.send(event);
+        let _no_receivers = self.0.events.send(event);
     }
 }
 
 /// Makes the way to listeners.
 pub(super) fn channel() -> broadcast::Sender<Event> {
-    broadcast::Sender::new(WAITING_MAX)
+    broadcast::Sender::new(CHANNEL_CAPACITY)
 }
 
 /// Tells what consensus tells, and who leads. Runs until the node leaves.
 pub(super) async fn run(node: Node, mut notices: mpsc::Receiver<Notice>) {
-    let mut ticks = beat::every(TICK);
+    let mut ticks = beat::every(LEADER_POLL_INTERVAL);
     let (mut leader, mut is_halted) = (None, false);
     while node.phase() < Phase::Leaving {
         tokio::select! {
             biased;
             notice = notices.recv() => match notice {
-                Some(notice) => pass_on(&node, notice),
+                Some(notice) => forward_notice(&node, notice),
                 None => return,
             },
             _ = ticks.tick() => {
-                let leads = node.consensus().leader();
-                if leads != leader {
-                    leader = leads;
-                    node.tell(Event::LeaderChanged { leader });
+                let current = node.consensus().leader();
+                if current != leader {
+                    leader = current;
+                    node.emit(Event::LeaderChanged { leader });
                 }
                 let is_silent = node.phase() == Phase::Ready && !node.consensus().is_in_contact();
                 if is_silent != is_halted {
                     is_halted = is_silent;
-                    node.tell(if is_halted { Event::Halted } else { Event::Resumed });
+                    node.emit(if is_halted { Event::Halted } else { Event::Resumed });
                 }
             }
         }
     }
 }
 
-fn pass_on(node: &Node, notice: Notice) {
+fn forward_notice(node: &Node, notice: Notice) {
     match notice {
-        Notice::SessionLost { session } => node.tell(Event::SessionLost { session }),
+        Notice::SessionLost { session } => node.emit(Event::SessionLost { session }),
         Notice::SessionRenewed { old, new, restored, lost } => {
-            node.tell(Event::SessionRenewed { old, new, restored, lost: lost.into() });
+            node.emit(Event::SessionRenewed { old, new, restored, lost: lost.into() });
         }
         Notice::Taken { ended, is_own, taken } => {
             let count = taken.iter().map(|(_, taken)| taken.len()).sum();
-            if let Some((session, of)) = ended.filter(|_| !is_own) {
-                node.tell(Event::BoundTaken { session, node: of, count });
+            if let Some((session, owner)) = ended.filter(|_| !is_own) {
+                node.emit(Event::BoundTaken { session, node: owner, count });
             }
         }
-        Notice::Missed { count } => node.tell(Event::Missed { count }),
+        Notice::Missed { count } => node.emit(Event::Missed { count }),
     }
 }

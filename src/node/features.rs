@@ -8,7 +8,7 @@ use super::{Config, Node, system};
 use crate::command::Level;
 use crate::command::cluster::Capacity;
 use crate::command::settings::{Setting, Settings};
-use crate::consensus::{Conduct, Own};
+use crate::consensus::{FleetPolicy, LocalSettings};
 
 impl Node {
     /// Gives the shared settings that this node follows. They are the cluster's, and may differ from [`Node::config`].
@@ -33,13 +33,13 @@ impl Node {
 }
 
 /// What a node's program and configuration bring to its cluster.
-pub(super) fn own(config: &Config, is_simulated: bool) -> Own {
+pub(super) fn local_offer(config: &Config, is_simulated: bool) -> LocalSettings {
     let (cluster, frames) = (&config.cluster, &config.transport.frame_max);
     let frame = frames.append.min(frames.forward).min(frames.snapshot).min(frames.follow);
     let log = config.consensus.snapshot_log_bytes.as_u64();
     // A simulation must not depend on the machine that runs it.
     let budget = if is_simulated { Default::default() } else { system::budget(log) };
-    Own {
+    LocalSettings {
         configured: cluster.shared(),
         capacity: Capacity {
             value_max: frame.as_u64().saturating_sub(FRAME_MARGIN.as_u64()),
@@ -48,8 +48,8 @@ pub(super) fn own(config: &Config, is_simulated: bool) -> Own {
         budget,
         supported: cluster.supported_level(),
         allowed: cluster.feature_level_max.map_or(Level::NEWEST, Level::new),
-        wait: cluster.feature_level_wait,
-        conduct: Conduct {
+        level_wait: cluster.feature_level_wait,
+        policy: FleetPolicy {
             may_vote: config.node.vote,
             is_fleet: cluster.bootstrap_expect == 0,
             grows_to_five: cluster.bootstrap_expect == 0 && cluster.voters_max == 5,

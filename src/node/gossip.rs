@@ -21,7 +21,7 @@ pub(super) fn wire(transport: &Transport) -> Wire {
 }
 
 /// Tells membership which nodes are linked, until the node ends.
-pub(super) async fn tell_links(node: Node) {
+pub(super) async fn report_links(node: Node) {
     let mut linked = node.0.transport.linked();
     loop {
         node.0.membership.set_linked(&linked.borrow_and_update());

@@ -30,13 +30,13 @@ impl Node {
         *self.0.phase.borrow()
     }
 
-    pub(super) fn enter(&self, phase: Phase) {
-        self.0.phase.send_if_modified(|now| {
-            let moves = *now < phase;
-            if moves {
-                *now = phase;
+    pub(super) fn advance_to(&self, phase: Phase) {
+        self.0.phase.send_if_modified(|current| {
+            let is_later = *current < phase;
+            if is_later {
+                *current = phase;
             }
-            moves
+            is_later
         });
     }
 
@@ -60,8 +60,8 @@ impl Node {
     /// waits for others that join or leave.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            self.settle().await;
-            self.enter(Phase::Leaving);
+            self.before_leave().await;
+            self.advance_to(Phase::Leaving);
             // Clients that look for a node are sent to others from here on.
             self.advertise_redis_endpoint(None).await;
             self.0.consensus.hand_over().await;
@@ -72,8 +72,8 @@ impl Node {
     /// of a rendezvous also waits for others that join or leave, and saves the state.
     pub fn leave(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            let is_last = self.settle().await;
-            self.enter(Phase::Leaving);
+            let is_last = self.before_leave().await;
+            self.advance_to(Phase::Leaving);
             self.release_claims().await;
             if is_last {
                 self.0.consensus.leave().await;
@@ -82,9 +82,9 @@ impl Node {
             }
             // The last messages to a peer that has just died would keep the state waiting, and who is to have it.
             tokio::join!(self.0.pubsub.stop(), async {
-                self.part().await;
+                self.before_stop().await;
                 self.0.consensus.stop().await;
-                self.conclude().await;
+                self.after_stop().await;
             });
             self.0.membership.stop();
             self.0.transport.close("leaving").await;
@@ -102,8 +102,8 @@ impl Node {
 }
 
 /// What a node tells about itself before it is in a cluster.
-pub(super) fn first_state(config: &Config) -> State {
-    match BootstrapMode::of(config) {
+pub(super) fn initial_state(config: &Config) -> State {
+    match BootstrapMode::from_config(config) {
         BootstrapMode::Counted(_) => {
             State::Forming { expect: config.cluster.bootstrap_expect.into() }
         }
@@ -114,36 +114,36 @@ pub(super) fn first_state(config: &Config) -> State {
 /// Takes the node from its start to ready, and keeps its links in step with the sessions. Runs until the node leaves.
 pub(super) async fn run(node: Node, mut backup: Option<Backup>) {
     node.limit_scripts();
-    let way = BootstrapMode::of(&node.0.config);
+    let mode = BootstrapMode::from_config(&node.0.config);
     // With seeds, a restore first looks at the fleet.
-    let formed = match backup.take_if(|_| node.0.config.node.seeds.is_empty()) {
+    let result = match backup.take_if(|_| node.0.config.node.seeds.is_empty()) {
         Some(backup) => node.0.consensus.form_from(backup).await,
-        None if way == BootstrapMode::Alone => node.0.consensus.form_alone().await,
+        None if mode == BootstrapMode::Alone => node.0.consensus.form_alone().await,
         None => Ok(()),
     };
-    if let Err(error) = formed {
+    if let Err(error) = result {
         return node.fail(&error.to_string());
     }
     tokio::join!(
-        keep_links(node.clone()),
-        fleet::seek_cluster(&node, way, backup),
+        maintain_links(node.clone()),
+        fleet::seek_cluster(&node, mode, backup),
         fleet::run(&node),
-        tell_addresses(&node),
-        tell_deaths(&node)
+        sync_addresses(&node),
+        report_deaths(&node)
     );
 }
 
 /// Tells pub/sub which processes of this host have died, for which it need not wait until their sessions end.
-async fn tell_deaths(node: &Node) {
+async fn report_deaths(node: &Node) {
     let mut deaths = node.0.consensus.dead();
-    let mut told = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     while node.phase() < Phase::Leaving {
         let dead = deaths.borrow_and_update().clone();
-        for peer in dead.difference(&told) {
+        for peer in dead.difference(&reported) {
             node.0.pubsub.died(*peer);
-            node.note_death(*peer);
+            node.record_death(*peer);
         }
-        told = dead;
+        reported = dead;
         if deaths.changed().await.is_err() {
             return;
         }
@@ -151,13 +151,13 @@ async fn tell_deaths(node: &Node) {
 }
 
 /// Tells consensus where nodes are reached, and the history who they are, as gossip has it.
-async fn tell_addresses(node: &Node) {
+async fn sync_addresses(node: &Node) {
     let mut views = node.0.membership.changes();
     while node.phase() < Phase::Leaving {
         let view = views.borrow_and_update().clone();
         let addresses = view.values().map(|member| (member.id, member.facts.address)).collect();
         node.0.consensus.set_addresses(addresses);
-        node.note_gossip(&view);
+        node.revise_history(&view);
         if views.changed().await.is_err() {
             return;
         }
@@ -165,31 +165,31 @@ async fn tell_addresses(node: &Node) {
 }
 
 /// Links this node to every other whose session is open, and makes it ready once the first links are up both ways.
-async fn keep_links(node: Node) {
+async fn maintain_links(node: Node) {
     let mut sessions = node.0.consensus.sessions();
     let mut linked: BTreeMap<SessionId, SessionPeer> = BTreeMap::new();
     let mut is_attaching = false;
-    let mut last_own = None;
+    let mut last_session = None;
     loop {
         let open = sessions.borrow_and_update().clone();
         // What comes from a disk may still hold the session of the process before this one.
-        let own = node.0.consensus.session().filter(|own| open.contains_key(own));
+        let session = node.0.consensus.session().filter(|session| open.contains_key(session));
         relink(&node, &linked, &open);
-        node.note_sessions(&linked, &open);
+        node.record_session_changes(&linked, &open);
         linked = open;
-        if own.is_some() {
-            let was = std::mem::replace(&mut last_own, own);
-            if was.is_some() && was != own {
+        if session.is_some() {
+            let previous = std::mem::replace(&mut last_session, session);
+            if previous.is_some() && previous != session {
                 // This node was out of the cluster: others may have come, published and left meanwhile.
                 node.0.pubsub.was_apart();
             }
         }
-        if let Some(own) = own
+        if let Some(session) = session
             && !is_attaching
         {
             is_attaching = true;
             // Beside this loop, which goes on to unlink those whose session ends meanwhile.
-            tokio::spawn(become_ready(node.clone(), own, linked.clone()));
+            tokio::spawn(become_ready(node.clone(), session, linked.clone()));
         }
         if node.phase() == Phase::Leaving || sessions.changed().await.is_err() {
             return;
@@ -197,33 +197,33 @@ async fn keep_links(node: Node) {
     }
 }
 
-async fn become_ready(node: Node, own: SessionId, sessions: SessionPeers) {
-    attach_all(&node, own, &sessions).await;
+async fn become_ready(node: Node, session: SessionId, sessions: SessionPeers) {
+    attach_all(&node, session, &sessions).await;
     fleet::admit(&node).await;
     node.begin_notifying();
-    node.enter(Phase::Ready);
+    node.advance_to(Phase::Ready);
     node.0.membership.set_state(State::Ready).await;
     tracing::info!(node = %node.0.id, "in sync with the cluster");
 }
 
-fn relink(node: &Node, before: &SessionPeers, now: &SessionPeers) {
+fn relink(node: &Node, before: &SessionPeers, after: &SessionPeers) {
     // A node that comes back with its id may come back under another address.
-    let is_in = |peers: &SessionPeers, peer: &SessionPeer| {
+    let contains = |peers: &SessionPeers, peer: &SessionPeer| {
         let mut others = peers.values();
         others.any(|o| o.node == peer.node && o.placement.address == peer.placement.address)
     };
-    for peer in before.values().filter(|peer| !is_in(now, peer)) {
+    for peer in before.values().filter(|peer| !contains(after, peer)) {
         node.0.pubsub.unlink(peer.node);
     }
-    for peer in now.values().filter(|peer| peer.node != node.0.id && !is_in(before, peer)) {
+    for peer in after.values().filter(|peer| peer.node != node.0.id && !contains(before, peer)) {
         node.0.pubsub.link(peer.node, peer.placement.address);
     }
 }
 
 /// Waits until each node whose session is older has its peer stream to this one up. A node whose session is younger sees to it
 /// itself. One that cannot be reached is as good as dead: its session will end.
-async fn attach_all(node: &Node, own: SessionId, sessions: &SessionPeers) {
-    let older = sessions.iter().filter(|(id, peer)| **id < own && peer.node != node.0.id);
+async fn attach_all(node: &Node, session: SessionId, sessions: &SessionPeers) {
+    let older = sessions.iter().filter(|(id, peer)| **id < session && peer.node != node.0.id);
     let attach = |(_, peer): (&SessionId, &SessionPeer)| {
         let (id, address) = (peer.node, peer.placement.address);
         async move {
@@ -238,15 +238,15 @@ async fn attach_all(node: &Node, own: SessionId, sessions: &SessionPeers) {
 /// Ends the node when gossip, consensus or a task of its own has ended by itself.
 pub(super) async fn watch_failures(
     node: Node,
-    (accepting, living, telling, notifying): (Task, Task, Task, Task),
+    (accept_task, lifecycle_task, event_task, notify_task): (Task, Task, Task, Task),
 ) {
-    let why = tokio::select! {
+    let reason = tokio::select! {
         error = node.0.membership.stopped() => error.to_string(),
         error = node.0.consensus.failed() => error.to_string(),
-        _ = accepting => "the transport has ended".to_owned(),
-        _ = living => "the task that keeps this node in its cluster has ended".to_owned(),
-        _ = telling => "the task that reports events has ended".to_owned(),
-        _ = notifying => "the task that sends keyspace notifications has ended".to_owned(),
+        _ = accept_task => "the transport has ended".to_owned(),
+        _ = lifecycle_task => "the task that keeps this node in its cluster has ended".to_owned(),
+        _ = event_task => "the task that reports events has ended".to_owned(),
+        _ = notify_task => "the task that sends keyspace notifications has ended".to_owned(),
     };
-    node.fail(&why);
+    node.fail(&reason);
 }

@@ -17,48 +17,48 @@ use super::{ClaimError, Error, Event, Node};
 use crate::command::{ClaimCommand, Command, Operation, Request};
 
 /// How many names one entry frees.
-const FREED_MAX: usize = 256;
+const RELEASE_BATCH_MAX: usize = 256;
 /// How long to wait before a release that was not answered is sent again.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long a node that leaves waits for the release of its names.
-const LEAVE_MAX: Duration = Duration::from_secs(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Names that come from one node within this time are one line of the history.
-const MOVES_TOGETHER: Duration = Duration::from_millis(500);
+const MOVE_BATCH_WINDOW: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
-struct Names {
+struct ClaimTable {
     /// With the epoch, and what tells the claim of its end by being dropped.
     held: BTreeMap<Bytes, (u64, watch::Sender<()>)>,
-    asked: BTreeSet<Bytes>,
-    unwanted: BTreeSet<Bytes>,
+    pending: BTreeSet<Bytes>,
+    to_release: BTreeSet<Bytes>,
 }
 
 /// What this process does with names.
 #[derive(Debug, Default)]
 pub(super) struct LocalClaims {
-    names: Mutex<Names>,
+    names: Mutex<ClaimTable>,
     /// A name is no longer asked for, or no longer unwanted.
     settled: Notify,
-    unwanted: Notify,
+    release_queued: Notify,
     /// For each former owner, how many names came from it and the first one, until the history has them. Rooms are counted apart.
     moves: Mutex<BTreeMap<(u64, bool), (usize, Bytes)>>,
     moved: Notify,
     /// The highest epoch that this node was given, or has brought from another cluster.
     highest_epoch: AtomicU64,
     /// The state may be behind `highest_epoch`.
-    behind: Notify,
+    epoch_check: Notify,
     /// Set by [`Node::note_crash`].
     has_crashed: AtomicBool,
 }
 
-impl Names {
+impl ClaimTable {
     fn end(&mut self, name: &Bytes, epoch: u64) -> bool {
-        let is_held = self.held.get(name).is_some_and(|(held, _)| *held == epoch);
+        let is_held = self.held.get(name).is_some_and(|(current, _)| *current == epoch);
         is_held && self.held.remove(name).is_some()
     }
 
     fn is_busy(&self, name: &Bytes) -> bool {
-        self.asked.contains(name) || self.unwanted.contains(name)
+        self.pending.contains(name) || self.to_release.contains(name)
     }
 }
 
@@ -69,11 +69,11 @@ impl LocalClaims {
     }
 
     /// Has a name freed if this claim still holds it.
-    pub(super) fn let_go(&self, name: &Bytes, epoch: u64) {
+    pub(super) fn queue_release(&self, name: &Bytes, epoch: u64) {
         let mut names = self.names.lock();
         if names.end(name, epoch) {
-            names.unwanted.insert(name.clone());
-            self.unwanted.notify_one();
+            names.to_release.insert(name.clone());
+            self.release_queued.notify_one();
         }
     }
 
@@ -82,9 +82,9 @@ impl LocalClaims {
     }
 
     /// Notes the last epoch of a cluster that this node has left.
-    pub(super) fn bring_epoch(&self, epoch: u64) {
+    pub(super) fn carry_over_epoch(&self, epoch: u64) {
         self.highest_epoch.fetch_max(epoch, Ordering::Relaxed);
-        self.behind.notify_one();
+        self.epoch_check.notify_one();
     }
 
     /// Counts a name that came from the node with this id.
@@ -96,27 +96,27 @@ impl LocalClaims {
 }
 
 /// The one call of this process that asks for a name. Dropped without an outcome, it has the name freed.
-pub(super) struct Asking<'a> {
+pub(super) struct PendingClaim<'a> {
     node: &'a Node,
     name: &'a Bytes,
-    is_doubtful: bool,
+    release_on_drop: bool,
 }
 
-impl<'a> Asking<'a> {
+impl<'a> PendingClaim<'a> {
     /// Waits for its turn. Gives none if this process holds the name.
     pub(super) async fn begin(node: &'a Node, name: &'a Bytes) -> Result<Option<Self>, Error> {
-        let (held, deadline) = (&node.0.held, node.consensus().deadline());
+        let (local, deadline) = (&node.0.local_claims, node.consensus().deadline());
         loop {
-            let settled = held.settled.notified();
+            let settled = local.settled.notified();
             {
-                let mut names = held.names.lock();
+                let mut names = local.names.lock();
                 if names.held.get(name).is_some_and(|(epoch, _)| node.owns(name, *epoch)) {
                     return Ok(None);
                 }
                 names.held.remove(name);
                 if !names.is_busy(name) {
-                    names.asked.insert(name.clone());
-                    return Ok(Some(Self { node, name, is_doubtful: true }));
+                    names.pending.insert(name.clone());
+                    return Ok(Some(Self { node, name, release_on_drop: true }));
                 }
             }
             timeout_at(deadline, settled).await.map_err(|_| Error::TryAgain)?;
@@ -125,16 +125,16 @@ impl<'a> Asking<'a> {
 
     /// The name was surely not taken.
     pub(super) fn refused(mut self) {
-        self.is_doubtful = false;
+        self.release_on_drop = false;
     }
 
     /// The name was taken. Gives what tells of the claim's end, which may have come already.
     pub(super) fn granted(mut self, epoch: u64) -> watch::Receiver<()> {
-        self.node.0.held.highest_epoch.fetch_max(epoch, Ordering::Relaxed);
+        self.node.0.local_claims.highest_epoch.fetch_max(epoch, Ordering::Relaxed);
         let (sender, receiver) = watch::channel(());
-        let mut names = self.node.0.held.names.lock();
-        self.is_doubtful = !self.node.owns(self.name, epoch);
-        if !self.is_doubtful {
+        let mut names = self.node.0.local_claims.names.lock();
+        self.release_on_drop = !self.node.owns(self.name, epoch);
+        if !self.release_on_drop {
             names.held.insert(self.name.clone(), (epoch, sender));
         }
         drop(names);
@@ -142,16 +142,16 @@ impl<'a> Asking<'a> {
     }
 }
 
-impl Drop for Asking<'_> {
+impl Drop for PendingClaim<'_> {
     fn drop(&mut self) {
-        let held = &self.node.0.held;
-        let mut names = held.names.lock();
-        names.asked.remove(self.name);
-        if self.is_doubtful {
-            names.unwanted.insert(self.name.clone());
-            held.unwanted.notify_one();
+        let local = &self.node.0.local_claims;
+        let mut names = local.names.lock();
+        names.pending.remove(self.name);
+        if self.release_on_drop {
+            names.to_release.insert(self.name.clone());
+            local.release_queued.notify_one();
         }
-        held.settled.notify_waiters();
+        local.settled.notify_waiters();
     }
 }
 
@@ -165,42 +165,43 @@ impl Node {
     /// because of an error, which a saved state may have caused.
     #[doc(hidden)]
     pub fn note_crash(&self) {
-        self.0.held.has_crashed.store(true, Ordering::Relaxed);
+        self.0.local_claims.has_crashed.store(true, Ordering::Relaxed);
     }
 
     /// Releases the names for which the end of the session would count as a crash of their owner.
     pub(super) async fn release_claims(&self) {
-        let (held, consensus) = (&self.0.held, self.consensus());
-        let is_clean = !held.has_crashed.load(Ordering::Relaxed);
+        let (local, consensus) = (&self.0.local_claims, self.consensus());
+        let is_clean = !local.has_crashed.load(Ordering::Relaxed);
         let Some(session) = consensus.session().filter(|_| is_clean) else { return };
-        held.names.lock().held.clear();
+        local.names.lock().held.clear();
         let releases: Vec<_> =
             consensus.with_claims(|claims, _| claims.on_probation(session).map(release).collect());
         if !releases.is_empty() {
             // Without an answer, the end of the session frees them.
-            let _late = timeout(LEAVE_MAX, Box::pin(self.execute(releases))).await;
+            let _timed_out = timeout(RELEASE_TIMEOUT, Box::pin(self.execute(releases))).await;
         }
     }
 
     /// Tells whether the open session of this node owns a name under an epoch, by the state here.
     fn owns(&self, name: &[u8], epoch: u64) -> bool {
-        let own = self.consensus().session().map(|session| (session, epoch));
-        own.is_some() && self.consensus().with_claims(|claims, _| claims.owner(name)) == own
+        let expected = self.consensus().session().map(|session| (session, epoch));
+        expected.is_some()
+            && self.consensus().with_claims(|claims, _| claims.owner(name)) == expected
     }
 
     /// Ends the claims that the state does not have. Frees names that only the state has: a recovery may undo a release.
-    fn review_claims(&self) {
-        let held = &self.0.held;
-        let mut names = held.names.lock();
+    fn reconcile_claims(&self) {
+        let local = &self.0.local_claims;
+        let mut names = local.names.lock();
         names.held.retain(|name, (epoch, _)| self.owns(name, *epoch));
         let Some(session) = self.consensus().session() else { return };
         let orphans: Vec<Bytes> = self.consensus().with_claims(|claims, _| {
             let is_orphan = |name: &&Bytes| !names.held.contains_key(*name) && !names.is_busy(name);
-            claims.of(session).filter(is_orphan).cloned().collect()
+            claims.owned_by(session).filter(is_orphan).cloned().collect()
         });
         if !orphans.is_empty() {
-            names.unwanted.extend(orphans);
-            held.unwanted.notify_one();
+            names.to_release.extend(orphans);
+            local.release_queued.notify_one();
         }
     }
 }
@@ -210,16 +211,16 @@ pub(super) async fn run(node: Node) {
     tokio::select! {
         biased;
         () = node.ends() => {}
-        () = review(&node) => {}
-        () = free(&node) => {}
+        () = reconcile_loop(&node) => {}
+        () = release_loop(&node) => {}
         () = raise_epochs(&node) => {}
-        () = note_moves(&node) => {}
+        () = record_moves(&node) => {}
     }
-    node.0.held.names.lock().held.clear();
+    node.0.local_claims.names.lock().held.clear();
 }
 
 /// The sessions change when one ends, and when a snapshot replaces the state.
-async fn review(node: &Node) {
+async fn reconcile_loop(node: &Node) {
     let (mut sessions, mut events) = (node.consensus().sessions(), node.events());
     loop {
         tokio::select! {
@@ -231,49 +232,50 @@ async fn review(node: &Node) {
                 None => return,
             },
         }
-        node.review_claims();
-        node.0.held.behind.notify_one();
+        node.reconcile_claims();
+        node.0.local_claims.epoch_check.notify_one();
     }
 }
 
-async fn free(node: &Node) {
-    let held = &node.0.held;
+async fn release_loop(node: &Node) {
+    let local = &node.0.local_claims;
     loop {
-        let some: Vec<Bytes> = held.names.lock().unwanted.iter().take(FREED_MAX).cloned().collect();
-        if some.is_empty() {
-            held.unwanted.notified().await;
+        let batch: Vec<Bytes> =
+            local.names.lock().to_release.iter().take(RELEASE_BATCH_MAX).cloned().collect();
+        if batch.is_empty() {
+            local.release_queued.notified().await;
             continue;
         }
-        if node.execute(some.iter().map(release).collect()).await.iter().any(Result::is_err) {
-            sleep(PAUSE).await;
+        if node.execute(batch.iter().map(release).collect()).await.iter().any(Result::is_err) {
+            sleep(RETRY_DELAY).await;
             continue;
         }
-        let mut names = held.names.lock();
-        for name in &some {
-            names.unwanted.remove(name);
+        let mut names = local.names.lock();
+        for name in &batch {
+            names.to_release.remove(name);
         }
-        held.settled.notify_waiters();
+        local.settled.notify_waiters();
     }
 }
 
 async fn raise_epochs(node: &Node) {
     loop {
-        node.0.held.behind.notified().await;
+        node.0.local_claims.epoch_check.notified().await;
         // A cluster that refuses this has no claims yet. The next claim of this node asks again.
         while let Err(ClaimError::Unanswered(_)) = node.raise_epochs().await {
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }
 
-async fn note_moves(node: &Node) {
-    let held = &node.0.held;
+async fn record_moves(node: &Node) {
+    let local = &node.0.local_claims;
     loop {
-        held.moved.notified().await;
-        sleep(MOVES_TOGETHER).await;
-        let moves = std::mem::take(&mut *held.moves.lock());
+        local.moved.notified().await;
+        sleep(MOVE_BATCH_WINDOW).await;
+        let moves = std::mem::take(&mut *local.moves.lock());
         for ((former, _), (count, first)) in moves {
-            node.note_moved(former, count, &first);
+            node.record_claims_moved(former, count, &first);
         }
     }
 }

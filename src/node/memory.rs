@@ -16,26 +16,26 @@ use crate::time::beat;
 
 /// From how many percent of the limit on a node warns, and below how many the warning ends.
 const WARN_PERCENT: u64 = 80;
-const CALM_PERCENT: u64 = 70;
+const CLEAR_PERCENT: u64 = 70;
 
 /// How often the size is looked at, and how often a warning is repeated.
-const LOOK: Duration = Duration::from_secs(1);
-const REPEAT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const WARN_INTERVAL: Duration = Duration::from_secs(600);
 
 /// How many keys a warning names, and how many bytes of each name.
-const KEYS_NAMED: usize = 5;
-const NAME_MAX: usize = 80;
+const LOGGED_KEYS_MAX: usize = 5;
+const LOGGED_KEY_BYTES_MAX: usize = 80;
 
 fn has_reached(usage: Usage, percent: u64) -> bool {
     usage.limit.is_some_and(|limit| usage.used.saturating_mul(100) >= limit.saturating_mul(percent))
 }
 
-fn show(keys: &[KeySize]) -> String {
-    let each = keys.iter().map(|KeySize { database, key, kind, bytes }| {
-        let name = key.get(..NAME_MAX).unwrap_or(key).escape_ascii();
+fn format_keys(keys: &[KeySize]) -> String {
+    let parts = keys.iter().map(|KeySize { database, key, kind, bytes }| {
+        let name = key.get(..LOGGED_KEY_BYTES_MAX).unwrap_or(key).escape_ascii();
         format!("'{name}' ({kind} in database {database}, {})", ByteSize(*bytes))
     });
-    each.collect::<Vec<_>>().join(", ")
+    parts.collect::<Vec<_>>().join(", ")
 }
 
 impl Node {
@@ -47,39 +47,39 @@ impl Node {
 
     async fn warn_of_size(&self, used: u64, limit: u64) {
         let keys = self.consensus().all_keys();
-        let largest = tokio::task::spawn_blocking(move || keys.largest(KEYS_NAMED)).await;
+        let largest = tokio::task::spawn_blocking(move || keys.largest(LOGGED_KEYS_MAX)).await;
         let percent = used.saturating_mul(100) / limit.max(1);
         let text = format!("the state has {} of {} ({percent} %)", ByteSize(used), ByteSize(limit));
         tracing::warn!(
             "{text}; at the limit, writes that add data get OOM errors; delete keys or raise cluster.state_max; the largest keys are {}",
-            show(&largest.unwrap_or_default())
+            format_keys(&largest.unwrap_or_default())
         );
-        self.note_trouble("state size", text);
+        self.record_trouble("state size", text);
     }
 }
 
 /// Warns while the state is nearly full, and when its limit is more than a member can hold.
 pub(super) async fn watch(node: Node) {
-    let (mut warned_at, mut last_chosen) = (None::<Instant>, 0);
+    let (mut warned_at, mut last_configured) = (None::<Instant>, 0);
     while node.phase() != Phase::Leaving && node.0.failure.borrow().is_none() {
-        beat::next(LOOK).await;
+        beat::next(POLL_INTERVAL).await;
         let usage = node.usage();
         let Some(limit) = usage.limit.filter(|_| node.phase() == Phase::Ready) else { continue };
-        let (chosen, capacity) =
+        let (state_max, capacity) =
             (node.settings().get(Setting::StateMax), node.consensus().state_capacity());
-        if std::mem::replace(&mut last_chosen, chosen) != chosen && capacity < chosen {
-            let (chosen, capacity) = (ByteSize(chosen), ByteSize(capacity));
+        if std::mem::replace(&mut last_configured, state_max) != state_max && capacity < state_max {
+            let (state_max, capacity) = (ByteSize(state_max), ByteSize(capacity));
             tracing::warn!(
-                "cluster.state_max is {chosen}, but the smallest member has memory for a state of {capacity}; it may run out of memory"
+                "cluster.state_max is {state_max}, but the smallest member has memory for a state of {capacity}; it may run out of memory"
             );
         }
-        let is_due = warned_at.is_none_or(|at| at.elapsed() >= REPEAT);
+        let is_due = warned_at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL);
         // A cache is meant to be full.
         if has_reached(usage, WARN_PERCENT) && is_due && !node.consensus().is_evictable() {
             warned_at = Some(Instant::now());
             node.warn_of_size(usage.used, limit).await;
-        } else if !has_reached(usage, CALM_PERCENT) && warned_at.take().is_some() {
-            tracing::info!("the state is below {CALM_PERCENT} % of its limit again");
+        } else if !has_reached(usage, CLEAR_PERCENT) && warned_at.take().is_some() {
+            tracing::info!("the state is below {CLEAR_PERCENT} % of its limit again");
         }
     }
 }

@@ -14,15 +14,15 @@ use crate::pubsub::{Draft, Error, Kind, Positions, PubSub, RequestError, Respond
 
 /// Tells pub/sub how far consensus has come.
 #[derive(Debug)]
-pub(super) struct Written(Progress, Arc<Notifications>);
+pub(super) struct LogPositions(Progress, Arc<Notifications>);
 
-impl Written {
-    pub(super) fn of(consensus: &Consensus) -> Self {
+impl LogPositions {
+    pub(super) fn new(consensus: &Consensus) -> Self {
         Self(consensus.progress(), Arc::clone(consensus.notifications()))
     }
 }
 
-impl Positions for Written {
+impl Positions for LogPositions {
     fn written(&self) -> u64 {
         self.0.written()
     }

@@ -18,17 +18,17 @@ pub const CLASSES: [u64; 14] = [
 pub(super) struct Meter {
     failed: AtomicU64,
     micros: AtomicU64,
-    classes: [AtomicU64; CLASSES.len() + 1],
+    buckets: [AtomicU64; CLASSES.len() + 1],
 }
 
 impl Meter {
     /// Notes requests that were answered together, each with the time of all.
-    pub(super) fn note(&self, requests: usize, failed: usize, took: Duration) {
+    pub(super) fn record(&self, requests: usize, failed: usize, elapsed: Duration) {
         let requests = requests as u64;
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let class = CLASSES.partition_point(|most| *most < micros);
-        if let Some(class) = self.classes.get(class) {
-            class.fetch_add(requests, Ordering::Relaxed);
+        let micros = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
+        let bucket = CLASSES.partition_point(|bound| *bound < micros);
+        if let Some(bucket) = self.buckets.get(bucket) {
+            bucket.fetch_add(requests, Ordering::Relaxed);
         }
         self.micros.fetch_add(micros.saturating_mul(requests), Ordering::Relaxed);
         if failed > 0 {
@@ -37,7 +37,7 @@ impl Meter {
     }
 
     pub(super) fn read(&self) -> RequestsStatus {
-        let classes: Vec<u64> = self.classes.iter().map(|c| c.load(Ordering::Relaxed)).collect();
+        let classes: Vec<u64> = self.buckets.iter().map(|c| c.load(Ordering::Relaxed)).collect();
         RequestsStatus {
             count: classes.iter().sum(),
             failed: self.failed.load(Ordering::Relaxed),
@@ -52,13 +52,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_request_is_in_the_class_of_its_time() {
+    fn requests_are_bucketed_by_duration() {
         let meter = Meter::default();
-        meter.note(3, 0, Duration::from_micros(100));
-        meter.note(1, 1, Duration::from_micros(101));
-        meter.note(2, 0, Duration::from_secs(9));
-        let read = meter.read();
-        assert_eq!((read.count, read.failed, read.micros), (6, 1, 300 + 101 + 18_000_000));
-        assert_eq!((read.classes[0], read.classes[1], read.classes[14]), (3, 1, 2));
+        meter.record(3, 0, Duration::from_micros(100));
+        meter.record(1, 1, Duration::from_micros(101));
+        meter.record(2, 0, Duration::from_secs(9));
+        let status = meter.read();
+        assert_eq!((status.count, status.failed, status.micros), (6, 1, 300 + 101 + 18_000_000));
+        assert_eq!((status.classes[0], status.classes[1], status.classes[14]), (3, 1, 2));
     }
 }

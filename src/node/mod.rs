@@ -4,14 +4,13 @@
 //! split of requests into log entries and local reads. Does not know the ports. Invariant: a node
 //! that cannot keep its guarantees stops, and says why.
 
-mod asking;
 mod assembly;
-mod attendants;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod bind;
 mod bound;
 mod cache;
 mod claims;
+mod client_queries;
 pub mod config;
 mod drain;
 pub(crate) mod dumps;
@@ -20,6 +19,7 @@ pub mod events;
 mod features;
 mod fleet;
 mod gossip;
+mod leave_hook;
 mod lifecycle;
 mod local_claims;
 mod memory;
@@ -31,15 +31,15 @@ pub(crate) mod operator;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod overview;
 mod ports;
-mod reading;
+mod reads;
 mod redis_endpoints;
 mod report;
 mod requests;
-mod scripted;
+mod script_messages;
+mod script_pubsub;
 mod stall;
 pub mod status;
 mod streams;
-mod succession;
 pub(crate) mod system;
 #[cfg(test)]
 mod tests;
@@ -55,16 +55,17 @@ use tokio::sync::{broadcast, watch};
 #[doc(hidden)]
 pub use self::assembly::Parts;
 pub(crate) use self::assembly::random;
-pub(crate) use self::attendants::Attendant;
 use self::bind::Patterns;
 #[doc(hidden)]
 pub use self::bound::Bound;
 pub use self::claims::{Claim, ClaimError, ClaimOwner, Vacant};
+pub(crate) use self::client_queries::ClientQueryHandler;
 pub use self::config::Config;
 pub use self::error::{Error, StartError};
 pub use self::events::{Event, Events};
 use self::fleet::Fleet;
 pub(crate) use self::fleet::Machine;
+pub(crate) use self::leave_hook::LeaveHook;
 use self::lifecycle::Phase;
 use self::meter::Meter;
 use self::overview::History;
@@ -73,7 +74,6 @@ pub use self::redis_endpoints::{RedisEndpoint, RedisEndpoint as Door};
 #[doc(hidden)]
 pub use self::requests::{Consistency, Interrupt};
 pub use self::status::Status;
-pub(crate) use self::succession::Succession;
 use crate::command::users::UsersFile;
 use crate::consensus::Consensus;
 use crate::ids::NodeId;
@@ -110,14 +110,14 @@ struct Inner {
     pubsub: PubSub,
     fleet: Fleet,
     tunnels: Tunnels,
-    held: local_claims::LocalClaims,
+    local_claims: local_claims::LocalClaims,
     dumps: Arc<dumps::Dumps>,
     patterns: Patterns,
     ports: ports::Addresses,
     /// What `cluster.users_file` had when it was read last.
     users_file: Mutex<Option<Arc<UsersFile>>>,
     /// The bits of [`Flags`].
-    notify: AtomicU16,
+    notify_bits: AtomicU16,
     /// Whether keyspace notifications are given already: what a node catches up with at its start is no news.
     is_notifying: Mutex<bool>,
     events: broadcast::Sender<Event>,
@@ -129,8 +129,8 @@ struct Inner {
     phase: watch::Sender<Phase>,
     failure: watch::Sender<Option<String>>,
     /// The hook, if any, that takes care of the state when this node leaves.
-    succession: OnceLock<Box<dyn Succession>>,
-    stalled: stall::Since,
+    leave_hook: OnceLock<Box<dyn LeaveHook>>,
+    stalled_since: stall::StalledSince,
 }
 
 impl Node {
@@ -200,14 +200,14 @@ impl Node {
     /// Which keyspace notifications this node gives its listeners now.
     #[must_use]
     pub fn notify_flags(&self) -> Flags {
-        let own = || Flags::from_bits(self.0.notify.load(Ordering::Relaxed));
-        self.consensus().notifications().cluster_flags().unwrap_or_else(own)
+        let local_flags = || Flags::from_bits(self.0.notify_bits.load(Ordering::Relaxed));
+        self.consensus().notifications().cluster_flags().unwrap_or_else(local_flags)
     }
 
     /// Changes which keyspace notifications this node gives its listeners, until it stops or a client sets them for the cluster.
     pub fn set_notify_flags(&self, flags: Flags) {
         let is_notifying = self.0.is_notifying.lock();
-        self.0.notify.store(flags.bits(), Ordering::Relaxed);
+        self.0.notify_bits.store(flags.bits(), Ordering::Relaxed);
         self.consensus().notifications().ignore_cluster_flags();
         if *is_notifying {
             self.consensus().notifications().set_flags(flags);

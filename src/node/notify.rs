@@ -14,18 +14,18 @@ use crate::consensus::Announcement;
 use crate::keyspace::{Flags, Notification};
 
 /// How the channels of all notifications begin.
-const PREFIXES: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
+const CHANNEL_PREFIXES: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
 
 impl Node {
     /// Begins to give keyspace notifications and the messages of entries: this node has caught up.
     pub(super) fn begin_notifying(&self) {
         let mut is_notifying = self.0.is_notifying.lock();
         *is_notifying = true;
-        let own = Flags::from_bits(self.0.notify.load(Ordering::Relaxed));
+        let own = Flags::from_bits(self.0.notify_bits.load(Ordering::Relaxed));
         if own.is_any() && own != self.notify_flags() {
             tracing::warn!(%own, cluster = %self.notify_flags(), "CONFIG SET notify-keyspace-events overrides node.notify_keyspace_events");
         }
-        self.consensus().notifications().want_messages();
+        self.consensus().notifications().enable_messages();
         self.consensus().notifications().set_flags(own);
     }
 
@@ -39,9 +39,9 @@ impl Node {
 
 /// Gives what is noted of the entries that are applied. Runs until consensus stops.
 pub(super) async fn run(node: Node) {
-    let told = node.consensus().notifications().clone();
-    while let Some(told) = told.next().await {
-        match told {
+    let queue = node.consensus().notifications().clone();
+    while let Some(announcement) = queue.next().await {
+        match announcement {
             Announcement::Noted { flags, notifications } => {
                 for notification in &notifications {
                     node.announce(flags, notification);
@@ -50,7 +50,7 @@ pub(super) async fn run(node: Node) {
             }
             Announcement::Published { index, is_own, messages } => {
                 for message in messages {
-                    let draft = super::scripted::draft(message);
+                    let draft = super::script_messages::draft(message);
                     if let Err(error) = node.0.pubsub.announce_logged(&draft, index, is_own) {
                         tracing::warn!(%error, "a message of a script was not delivered");
                     }
@@ -62,8 +62,8 @@ pub(super) async fn run(node: Node) {
                 node.0.pubsub.announce_logged_lost(count);
             }
             Announcement::Lost { count } => {
-                node.0.pubsub.announce_lost(&PREFIXES, count);
-                node.tell(Event::NotificationsLost { count });
+                node.0.pubsub.announce_lost(&CHANNEL_PREFIXES, count);
+                node.emit(Event::NotificationsLost { count });
             }
         }
     }
@@ -72,12 +72,12 @@ pub(super) async fn run(node: Node) {
 /// Gives the messages about a change: channel and payload, none when the flags leave it out.
 fn messages(flags: Flags, notification: &Notification) -> impl Iterator<Item = (Bytes, Bytes)> {
     let Notification { database, key, what } = notification;
-    let is_told = notification.is_in(flags);
-    let on_key = (is_told && flags.by_key()).then(|| {
+    let is_enabled = notification.is_in(flags);
+    let on_key = (is_enabled && flags.by_key()).then(|| {
         let channel = [format!("__keyspace@{database}__:").as_bytes(), key].concat();
         (Bytes::from(channel), Bytes::from_static(what.name().as_bytes()))
     });
-    let on_event = (is_told && flags.by_event())
+    let on_event = (is_enabled && flags.by_event())
         .then(|| (Bytes::from(format!("__keyevent@{database}__:{}", what.name())), key.clone()));
     on_key.into_iter().chain(on_event)
 }
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
     use crate::keyspace::What;
 
-    fn shown(flags: &str, what: What) -> Vec<String> {
+    fn render(flags: &str, what: What) -> Vec<String> {
         let notification = Notification { database: 3, key: "k".into(), what };
         let flags = flags.parse().unwrap();
         let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
@@ -95,14 +95,14 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_told_on_the_channels_that_the_flags_name() {
+    fn an_event_is_published_on_the_enabled_channels() {
         let both = ["__keyspace@3__:k hdel", "__keyevent@3__:hdel k"];
-        assert_eq!(shown("KEA", What::DeleteFields), both);
-        assert_eq!(shown("Kh", What::DeleteFields), both[..1]);
-        assert_eq!(shown("Eh", What::DeleteFields), both[1..]);
-        assert!(shown("h", What::DeleteFields).is_empty(), "on no channel");
-        assert!(shown("KEg$s", What::DeleteFields).is_empty(), "not of that kind");
-        for (flags, what, told) in [
+        assert_eq!(render("KEA", What::DeleteFields), both);
+        assert_eq!(render("Kh", What::DeleteFields), both[..1]);
+        assert_eq!(render("Eh", What::DeleteFields), both[1..]);
+        assert!(render("h", What::DeleteFields).is_empty(), "on no channel");
+        assert!(render("KEg$s", What::DeleteFields).is_empty(), "not of that kind");
+        for (flags, what, event_name) in [
             ("Eg", What::Delete, "del"),
             ("E$", What::IncrementBy, "incrby"),
             ("El", What::PopRight, "rpop"),
@@ -112,9 +112,9 @@ mod tests {
             ("En", What::New, "new"),
             ("Em", What::Miss, "keymiss"),
         ] {
-            assert_eq!(shown(flags, what), [format!("__keyevent@3__:{told} k")]);
+            assert_eq!(render(flags, what), [format!("__keyevent@3__:{event_name} k")]);
         }
-        assert!(shown("EA", What::New).is_empty() && shown("EA", What::Miss).is_empty());
-        assert!(shown("", What::Delete).is_empty());
+        assert!(render("EA", What::New).is_empty() && render("EA", What::Miss).is_empty());
+        assert!(render("", What::Delete).is_empty());
     }
 }

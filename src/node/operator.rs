@@ -24,17 +24,17 @@ use crate::tunnel::{ByteStream, Listener};
 /// The service of byte streams on which every node answers.
 pub(crate) const SERVICE: &[u8] = b"quorate.operator";
 /// The name in a caller's hello. No node can have it, because it is not a label.
-pub(crate) const CALLER: &str = "(operator)";
+pub(crate) const OPERATOR_NAME: &str = "(operator)";
 /// The first byte of an answer.
-pub(crate) const GRANTED: u8 = 0;
-const REFUSED: u8 = 1;
+pub(crate) const REPLY_OK: u8 = 0;
+const REPLY_ERROR: u8 = 1;
 
 /// The longest request.
-const REQUEST_MAX: u64 = 64;
+const REQUEST_BYTES_MAX: u64 = 64;
 /// How many requests are answered at once. Further ones wait.
-const CALLERS_MAX: usize = 16;
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// How long a caller may take to send its request, or to read one piece of the answer.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What an operator asks of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Request {
         }
     }
 
-    fn read(line: &[u8]) -> Option<Self> {
+    fn parse(line: &[u8]) -> Option<Self> {
         let all = [Self::Status, Self::Recover, Self::Backup, Self::Rdb];
         all.into_iter().find(|request| request.line() == line)
     }
@@ -68,11 +68,11 @@ impl Request {
 
 enum Body {
     Text(String),
-    Pieces(mpsc::Receiver<Bytes>),
+    Chunks(mpsc::Receiver<Bytes>),
 }
 
 /// Describes a recovery, as `POST /recover` and the cluster port answer it.
-pub(crate) fn describe(recovered: &Recovered) -> Value {
+pub(crate) fn recovery_json(recovered: &Recovered) -> Value {
     let Recovered { before, formation, last, voters } = recovered;
     json!({
         "epoch": formation.epoch,
@@ -91,13 +91,13 @@ pub(super) fn start(node: &Node) {
 }
 
 async fn accept(node: Node, mut listener: Listener) {
-    let permits = Arc::new(Semaphore::new(CALLERS_MAX));
+    let permits = Arc::new(Semaphore::new(CONCURRENT_REQUESTS_MAX));
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await
         && let Some(stream) = listener.accept().await
     {
         let node = node.clone();
         tokio::spawn(async move {
-            if let Err(error) = answer(&node, stream).await {
+            if let Err(error) = serve(&node, stream).await {
                 tracing::debug!(%error, "an operator's command did not get its whole answer");
             }
             drop(permit);
@@ -105,28 +105,28 @@ async fn accept(node: Node, mut listener: Listener) {
     }
 }
 
-async fn answer(node: &Node, mut stream: ByteStream) -> io::Result<()> {
+async fn serve(node: &Node, mut stream: ByteStream) -> io::Result<()> {
     let mut line = Vec::new();
-    let mut reader = BufReader::new((&mut stream).take(REQUEST_MAX));
-    timeout(SILENCE_MAX, reader.read_until(b'\n', &mut line)).await??;
-    let (verdict, body) = match carry_out(node, Request::read(&line)).await {
-        Ok(body) => (GRANTED, body),
-        Err(reason) => (REFUSED, Body::Text(reason)),
+    let mut reader = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX));
+    timeout(IDLE_TIMEOUT, reader.read_until(b'\n', &mut line)).await??;
+    let (status, body) = match execute(node, Request::parse(&line)).await {
+        Ok(body) => (REPLY_OK, body),
+        Err(reason) => (REPLY_ERROR, Body::Text(reason)),
     };
-    send(&mut stream, &[verdict]).await?;
+    send(&mut stream, &[status]).await?;
     match body {
         Body::Text(text) => send(&mut stream, text.as_bytes()).await,
-        Body::Pieces(mut pieces) => {
-            while let Some(piece) = pieces.recv().await {
-                send(&mut stream, &piece).await?;
+        Body::Chunks(mut chunks) => {
+            while let Some(chunk) = chunks.recv().await {
+                send(&mut stream, &chunk).await?;
             }
             Ok(())
         }
     }
 }
 
-async fn carry_out(node: &Node, request: Option<Request>) -> Result<Body, String> {
-    let pieces = match request {
+async fn execute(node: &Node, request: Option<Request>) -> Result<Body, String> {
+    let chunks = match request {
         Some(Request::Status) => {
             return serde_json::to_string(&node.status())
                 .map(Body::Text)
@@ -134,7 +134,7 @@ async fn carry_out(node: &Node, request: Option<Request>) -> Result<Body, String
         }
         Some(Request::Recover) => {
             let recovered = node.recover().await.map_err(|refusal| refusal.to_string())?;
-            return Ok(Body::Text(describe(&recovered).to_string()));
+            return Ok(Body::Text(recovery_json(&recovered).to_string()));
         }
         Some(Request::Backup) => node.backup().await,
         Some(Request::Rdb) => node.backup_for_redis().await,
@@ -145,12 +145,12 @@ async fn carry_out(node: &Node, request: Option<Request>) -> Result<Body, String
             ));
         }
     };
-    pieces.map(Body::Pieces).map_err(|error| error.to_string())
+    chunks.map(Body::Chunks).map_err(|error| error.to_string())
 }
 
 async fn send(stream: &mut ByteStream, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
-        timeout(SILENCE_MAX, stream.write_buf(&mut bytes)).await??;
+        timeout(IDLE_TIMEOUT, stream.write_buf(&mut bytes)).await??;
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use parking_lot::Mutex;
 
 use super::Node;
-use super::attendants::Attendants;
+use super::client_queries::QueryHandlers;
 use crate::membership::Facts;
 
 /// The gossip fact with the address of the HTTP port. An empty text stands for none.
@@ -19,7 +19,7 @@ const HTTP_FACT: &str = "http";
 pub(super) struct Addresses {
     http: Mutex<Option<SocketAddr>>,
     redis: Mutex<Option<SocketAddr>>,
-    pub(super) attendants: Attendants,
+    pub(super) query_handlers: QueryHandlers,
 }
 
 impl Node {
@@ -51,17 +51,18 @@ impl Node {
     }
 
     /// Tells whether a living member on this machine announces `port` in the fact that `read` picks.
-    pub(crate) fn is_announced_here(
+    pub(crate) fn is_announced_locally(
         &self,
-        read: fn(&Facts) -> Option<SocketAddr>,
+        select_fact: fn(&Facts) -> Option<SocketAddr>,
         port: u16,
     ) -> bool {
         let host = self.0.config.node.host.as_deref();
-        let is_here = |facts: &Facts| {
+        let is_local = |facts: &Facts| {
             facts.address.ip() == self.address().ip() || Some(facts.host.as_str()) == host
         };
         let view = self.0.membership.view();
-        let mut neighbours = view.values().filter(|member| member.alive && is_here(&member.facts));
-        neighbours.any(|member| read(&member.facts).is_some_and(|address| address.port() == port))
+        let mut neighbours = view.values().filter(|member| member.alive && is_local(&member.facts));
+        neighbours
+            .any(|member| select_fact(&member.facts).is_some_and(|address| address.port() == port))
     }
 }

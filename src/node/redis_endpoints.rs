@@ -16,12 +16,12 @@ use crate::ids::NodeId;
 use crate::membership::{Member, State, View};
 
 /// The name of the fact that says where a node's Redis port is; an empty text stands for no port.
-const FACT: &str = "resp";
+const ADDRESS_FACT: &str = "resp";
 /// The facts with the port's host name, and with whether it needs TLS. An empty text stands for none.
 const HOST_FACT: &str = "resp_host";
 const TLS_FACT: &str = "resp_tls";
 /// How long gossip may take to tell of a node that has joined.
-const TOLD_MAX: Duration = Duration::from_secs(1);
+const GOSSIP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The Redis port of a node that serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Node {
     #[doc(hidden)]
     pub async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
         let text = address.map(|address| address.to_string()).unwrap_or_default();
-        if let Err(error) = self.0.membership.set_fact(FACT, &text).await {
+        if let Err(error) = self.0.membership.set_fact(ADDRESS_FACT, &text).await {
             tracing::warn!(%error, "cannot announce this node's Redis port to the other nodes");
         }
     }
@@ -70,15 +70,15 @@ impl Node {
     #[must_use]
     #[doc(hidden)]
     pub fn redis_endpoints(&self) -> Vec<RedisEndpoint> {
-        if self.without_majority().is_some() {
+        if self.quorum_error().is_some() {
             return Vec::new();
         }
-        let mut gone = self.0.consensus.dead().borrow().clone();
+        let mut excluded = self.0.consensus.dead().borrow().clone();
         if self.phase() == Phase::Leaving {
-            gone.insert(self.0.id);
+            excluded.insert(self.0.id);
         }
         let sessions = self.0.consensus.sessions().borrow().clone();
-        serving(self.0.id, &sessions, &gone, &self.0.membership.view())
+        serving_endpoints(self.0.id, &sessions, &excluded, &self.0.membership.view())
     }
 
     /// As [`Node::redis_endpoints`], once gossip has told of every node with an open session, which takes a moment after its start; without
@@ -88,16 +88,16 @@ impl Node {
     /// Safe.
     #[doc(hidden)]
     pub async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint> {
-        let told = self.until(|node| node.knows_all().then_some(()));
-        let _late = timeout(TOLD_MAX, told).await;
+        let converged = self.watch_endpoints(|node| node.has_gossip_for_all().then_some(()));
+        let _timed_out = timeout(GOSSIP_TIMEOUT, converged).await;
         self.redis_endpoints()
     }
 
-    fn knows_all(&self) -> bool {
+    fn has_gossip_for_all(&self) -> bool {
         let view = self.0.membership.view();
         let state = |node| view.get(node).map(|member: &Member| member.facts.state);
-        let is_told = |node| matches!(state(node), Some(State::Ready | State::Leaving));
-        self.0.consensus.sessions().borrow().values().all(|peer| is_told(&peer.node))
+        let is_known = |node| matches!(state(node), Some(State::Ready | State::Leaving));
+        self.0.consensus.sessions().borrow().values().all(|peer| is_known(&peer.node))
     }
 
     /// Waits until the ports that serve are others than `known`, and gives them.
@@ -106,11 +106,14 @@ impl Node {
     /// Safe.
     #[doc(hidden)]
     pub async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
-        self.until(|node| Some(node.redis_endpoints()).filter(|endpoints| endpoints != known)).await
+        self.watch_endpoints(|node| {
+            Some(node.redis_endpoints()).filter(|endpoints| endpoints != known)
+        })
+        .await
     }
 
     /// Looks until there is something, each time that what ports depend on has changed.
-    async fn until<T>(&self, look: impl Fn(&Self) -> Option<T>) -> T {
+    async fn watch_endpoints<T>(&self, check: impl Fn(&Self) -> Option<T>) -> T {
         let mut sessions = self.0.consensus.sessions();
         let mut deaths = self.0.consensus.dead();
         let mut views = self.0.membership.changes();
@@ -120,8 +123,8 @@ impl Node {
             deaths.mark_unchanged();
             views.mark_unchanged();
             phases.mark_unchanged();
-            if let Some(found) = look(self) {
-                return found;
+            if let Some(value) = check(self) {
+                return value;
             }
             let changed = tokio::select! {
                 changed = sessions.changed() => changed,
@@ -168,26 +171,31 @@ fn fact<'a>(member: &'a Member, name: &str) -> Option<&'a str> {
 
 /// The ports of the nodes with an open session, the oldest session first, without those that are gone or going. A client of a port with
 /// TLS cannot use one without, nor the reverse, so only those of the own kind count.
-fn serving(
-    own: NodeId,
+fn serving_endpoints(
+    local: NodeId,
     sessions: &SessionPeers,
-    gone: &BTreeSet<NodeId>,
+    excluded: &BTreeSet<NodeId>,
     view: &View,
 ) -> Vec<RedisEndpoint> {
-    let own_ip = view.get(&own).map(|member| member.facts.address.ip());
-    let own_tls = view.get(&own).and_then(|member| fact(member, TLS_FACT));
+    let own_ip = view.get(&local).map(|member| member.facts.address.ip());
+    let own_tls = view.get(&local).and_then(|member| fact(member, TLS_FACT));
     let endpoint = |member: &Member| {
         let facts = &member.facts;
         let address = facts.resp?;
         // Clients of this machine reach a loopback address only if the other node runs here, too.
-        let is_here = facts.address.ip().is_loopback() || Some(facts.address.ip()) == own_ip;
+        let is_same_host = facts.address.ip().is_loopback() || Some(facts.address.ip()) == own_ip;
         let serves =
             member.alive && facts.state == State::Ready && fact(member, TLS_FACT) == own_tls;
-        let is_own = member.id == own;
-        let is_fit = serves && (is_here || !address.ip().is_loopback());
-        is_fit.then_some(RedisEndpoint { node: member.id, is_own, address, cluster: facts.address })
+        let is_own = member.id == local;
+        let is_usable = serves && (is_same_host || !address.ip().is_loopback());
+        is_usable.then_some(RedisEndpoint {
+            node: member.id,
+            is_own,
+            address,
+            cluster: facts.address,
+        })
     };
-    let nodes = sessions.values().map(|peer| peer.node).filter(|node| !gone.contains(node));
+    let nodes = sessions.values().map(|peer| peer.node).filter(|node| !excluded.contains(node));
     nodes.filter_map(|node| endpoint(view.get(&node)?)).collect()
 }
 
@@ -208,16 +216,17 @@ mod tests {
         Member { id: id(number), facts, alive: true }
     }
 
-    fn ports(own: u64, ages: &[u64], gone: &[u64], members: &[Member]) -> Vec<u16> {
+    fn ports(local: u64, join_order: &[u64], excluded: &[u64], members: &[Member]) -> Vec<u16> {
         let peer = |number: &u64| SessionPeer {
             node: id(*number),
             placement: Placement::new("n", "10.0.0.1:1".parse().unwrap()),
         };
-        let sessions = ages.iter().map(peer).zip(1..).map(|(peer, age)| (SessionId(age), peer));
+        let sessions =
+            join_order.iter().map(peer).zip(1..).map(|(peer, age)| (SessionId(age), peer));
         let view = members.iter().map(|member| (member.id, member.clone())).collect();
-        let gone = gone.iter().map(|number| id(*number)).collect();
-        let endpoints = serving(id(own), &sessions.collect(), &gone, &view);
-        assert!(endpoints.iter().all(|endpoint| endpoint.is_own == (endpoint.node == id(own))));
+        let excluded = excluded.iter().map(|number| id(*number)).collect();
+        let endpoints = serving_endpoints(id(local), &sessions.collect(), &excluded, &view);
+        assert!(endpoints.iter().all(|endpoint| endpoint.is_own == (endpoint.node == id(local))));
         endpoints.iter().map(|endpoint| endpoint.address.port()).collect()
     }
 
@@ -225,14 +234,14 @@ mod tests {
     fn the_oldest_session_comes_first_on_every_node() {
         let members = [1, 2, 3]
             .map(|n| member(n, &format!("10.0.0.{n}:7"), Some(&format!("10.0.0.{n}:{n}"))));
-        for own in 1..=3 {
-            assert_eq!(ports(own, &[2, 3, 1], &[], &members), [2, 3, 1]);
+        for local in 1..=3 {
+            assert_eq!(ports(local, &[2, 3, 1], &[], &members), [2, 3, 1]);
         }
         assert_eq!(ports(1, &[2, 1], &[], &members), [2, 1], "3 has no session");
     }
 
     #[test]
-    fn nodes_that_are_dead_leave_or_have_no_redis_port_are_left_out() {
+    fn dead_leaving_and_portless_nodes_are_omitted() {
         let mut members: Vec<_> =
             (1..=5).map(|n| member(n, "127.0.0.1:7", Some(&format!("127.0.0.1:{n}")))).collect();
         members[0].alive = false;
@@ -242,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_with_tls_and_ports_without_do_not_name_each_other() {
+    fn tls_and_plain_ports_do_not_list_each_other() {
         let mut members =
             [1, 2, 3].map(|n| member(n, "127.0.0.1:7", Some(&format!("127.0.0.1:{n}"))));
         for member in &mut members[1..] {

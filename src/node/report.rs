@@ -17,7 +17,7 @@ use crate::time::Timestamp;
 use crate::{consensus, membership, pubsub};
 
 /// How entries come to this node, and whom it feeds.
-fn follow(raft: &consensus::Status) -> FollowStatus {
+fn follow_status(raft: &consensus::Status) -> FollowStatus {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     FollowStatus {
         source: raft.follows,
@@ -31,7 +31,7 @@ fn follow(raft: &consensus::Status) -> FollowStatus {
 }
 
 /// What the peer streams to and from one node have carried.
-fn peer_stream(report: &pubsub::PeerStreamReport) -> PeerStreamStatus {
+fn peer_stream_status(report: &pubsub::PeerStreamReport) -> PeerStreamStatus {
     let unreliable = report.unreliable;
     PeerStreamStatus {
         peer: report.peer,
@@ -56,7 +56,7 @@ fn peer_stream(report: &pubsub::PeerStreamReport) -> PeerStreamStatus {
 }
 
 /// What waits for this node's subscribers, and what they lost.
-fn subscribers(report: &pubsub::SubscribersReport) -> SubscribersStatus {
+fn subscribers_status(report: &pubsub::SubscribersReport) -> SubscribersStatus {
     let pubsub::QueueReport { queued, queued_bytes, counters } = report.queues;
     SubscribersStatus {
         count: report.subscribers,
@@ -71,7 +71,7 @@ fn subscribers(report: &pubsub::SubscribersReport) -> SubscribersStatus {
     }
 }
 
-const fn messages(traffic: pubsub::Traffic) -> MessagesStatus {
+const fn messages_status(traffic: pubsub::Traffic) -> MessagesStatus {
     let pubsub::Traffic { published, unreliable, delivered } = traffic;
     MessagesStatus { published, unreliable, delivered }
 }
@@ -95,7 +95,7 @@ impl Node {
                 certificate_expires_ms: expires.map(Timestamp::as_millis),
                 stalled_ms: self.stalled_ms(),
             },
-            cluster: self.cluster(&raft),
+            cluster: self.cluster_status(&raft),
             raft: RaftStatus {
                 role: raft.role.into(),
                 leader: raft.leader,
@@ -107,11 +107,11 @@ impl Node {
                 log_entries: raft.log.0 as u64,
                 log_bytes: raft.log.1 as u64,
             },
-            follow: follow(&raft),
+            follow: follow_status(&raft),
             voters: raft.voters.clone(),
             members: self.members(&raft),
-            lanes: self.pubsub().peer_stream_report().iter().map(peer_stream).collect(),
-            subscribers: subscribers(&self.pubsub().subscribers_report()),
+            lanes: self.pubsub().peer_stream_report().iter().map(peer_stream_status).collect(),
+            subscribers: subscribers_status(&self.pubsub().subscribers_report()),
             sessions: raft.sessions as u64,
             bound: raft.bound.values().map(|count| *count as u64).sum(),
             waiting: raft.waiting as u64,
@@ -120,7 +120,7 @@ impl Node {
                 at_ms: last.at.as_millis(),
             }),
             requests: self.0.meter.read(),
-            messages: messages(self.pubsub().traffic()),
+            messages: messages_status(self.pubsub().traffic()),
             keys: self.0.consensus.kinds().into_iter().map(|(k, n)| (k, n as u64)).collect(),
             problems: self.problems(),
             state_bytes: usage.used,
@@ -130,9 +130,9 @@ impl Node {
         }
     }
 
-    fn cluster(&self, raft: &consensus::Status) -> ClusterStatus {
+    fn cluster_status(&self, raft: &consensus::Status) -> ClusterStatus {
         let (config, formation) = (&self.0.config.cluster, self.0.consensus.formation());
-        let (settings, own) = (self.settings(), config.shared());
+        let (settings, configured) = (self.settings(), config.shared());
         ClusterStatus {
             id: config.id.clone(),
             epoch: formation.map_or(0, |formation| formation.epoch),
@@ -142,16 +142,16 @@ impl Node {
             level_supported: config.supported_level().number(),
             level_outlook: self.0.consensus.level_outlook(),
             settings: Setting::all().map(|it| (it.name(), settings.show(it))).collect(),
-            settings_overridden: own
+            settings_overridden: configured
                 .differences(settings)
-                .map(|it| (it.name(), own.show(it)))
+                .map(|it| (it.name(), configured.show(it)))
                 .collect(),
         }
     }
 
     fn state(&self, raft: &consensus::Status) -> (State, Option<String>) {
-        let because = |reason: &str| Some(reason.to_owned());
-        let refused = |reason: &str| {
+        let plain = |reason: &str| Some(reason.to_owned());
+        let with_causes = |reason: &str| {
             let problems = self.problems().into_iter().take(3);
             let mut causes: Vec<_> = [reason.to_owned()].into_iter().chain(problems).collect();
             if causes.len() == 1 {
@@ -159,23 +159,23 @@ impl Node {
             }
             Some(causes.join("; "))
         };
-        let stuck = self.0.consensus.stuck();
+        let stuck = self.0.consensus.stuck_reason();
         match self.phase() {
-            Phase::Joining => (State::Joining, stuck.or_else(|| refused("in no cluster yet"))),
+            Phase::Joining => (State::Joining, stuck.or_else(|| with_causes("in no cluster yet"))),
             Phase::Syncing => {
                 // A node cannot catch up with a halted cluster, so it names the halt and its remedy.
                 let halted = stuck.or_else(|| raft.halted.clone());
-                (State::Syncing, halted.or_else(|| refused("catching up with the cluster")))
+                (State::Syncing, halted.or_else(|| with_causes("catching up with the cluster")))
             }
             Phase::Ready if stuck.is_some() => (State::Halted, stuck),
-            Phase::Leaving => (State::Leaving, because("leaving")),
+            Phase::Leaving => (State::Leaving, plain("leaving")),
             Phase::Ready if self.0.consensus.is_between_clusters() => {
-                (State::Syncing, refused("taking the state of the cluster that goes on"))
+                (State::Syncing, with_causes("taking the state of the cluster that goes on"))
             }
             Phase::Ready if raft.halted.is_some() => (State::Halted, raft.halted.clone()),
-            Phase::Ready if raft.leader.is_none() => (State::Halted, because("no leader is known")),
+            Phase::Ready if raft.leader.is_none() => (State::Halted, plain("no leader is known")),
             Phase::Ready if raft.session.is_none() => {
-                (State::Syncing, because("opening another session"))
+                (State::Syncing, plain("opening another session"))
             }
             Phase::Ready => (State::Ready, None),
         }
@@ -183,14 +183,14 @@ impl Node {
 
     fn members(&self, raft: &consensus::Status) -> Vec<MemberStatus> {
         let sessions = self.0.consensus.sessions().borrow().clone();
-        let follows = |id: &NodeId| sessions.values().any(|peer| peer.node == *id);
+        let has_session = |id: &NodeId| sessions.values().any(|peer| peer.node == *id);
         let role = |id: &NodeId| {
             if raft.leader.as_ref() == Some(id) {
                 Some(Role::Leader)
             } else if raft.voters.contains(id) {
                 Some(Role::Follower)
             } else {
-                (raft.members.contains_key(id) || follows(id)).then_some(Role::Observer)
+                (raft.members.contains_key(id) || has_session(id)).then_some(Role::Observer)
             }
         };
         let session = |id: &NodeId| {
@@ -200,7 +200,7 @@ impl Node {
             session(id).and_then(|id| raft.bound.get(&id)).map_or(0, |count| *count as u64)
         };
         let view = self.0.membership.view();
-        let known = view.values().map(|member| MemberStatus {
+        let gossiped = view.values().map(|member| MemberStatus {
             id: member.id,
             name: member.facts.name.clone(),
             address: member.facts.address,
@@ -214,8 +214,8 @@ impl Node {
         });
         let in_session = sessions.values().map(|peer| (&peer.node, &peer.placement));
         let placements: BTreeMap<_, _> = raft.members.iter().chain(in_session).collect();
-        let unknown = placements.into_iter().filter(|(id, _)| !view.contains_key(id));
-        let unknown = unknown.map(|(id, placement)| MemberStatus {
+        let log_only = placements.into_iter().filter(|(id, _)| !view.contains_key(id));
+        let log_only = log_only.map(|(id, placement)| MemberStatus {
             id: *id,
             name: placement.name.clone(),
             address: placement.address,
@@ -223,18 +223,18 @@ impl Node {
             zone: placement.zone.clone(),
             version: String::new(),
             // Gossip is slower than consensus: a node that has just joined is known by its session first.
-            alive: *id == self.0.id || follows(id),
+            alive: *id == self.0.id || has_session(id),
             role: role(id),
             session: session(id).map(|id| id.to_string()),
             bound: bound(id),
         });
-        let mut members: Vec<_> = known.chain(unknown).collect();
+        let mut members: Vec<_> = gossiped.chain(log_only).collect();
         members.sort_by_key(|member| member.id);
         members
     }
 
     /// Says that the majority of voters is gone, if gossip believes so.
-    pub(super) fn without_majority(&self) -> Option<Error> {
+    pub(super) fn quorum_error(&self) -> Option<Error> {
         let voters = self.0.consensus.status().voters;
         let view = self.0.membership.view();
         let is_alive = |id: &NodeId| *id == self.0.id || view.get(id).is_some_and(|m| m.alive);

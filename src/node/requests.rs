@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::asking::Asking;
+use super::script_pubsub::PubSubExchange;
 use super::{Error, Node};
 use crate::codec;
 use crate::command::users::{self, Caller};
@@ -20,7 +20,7 @@ use crate::keyspace::Size;
 use crate::time::Timestamp;
 
 /// How many bytes of requests of one call share a log entry, unless one alone is larger.
-const TOGETHER_MAX: usize = 1024 * 1024;
+const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 /// How a wait on a list ends early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,10 +98,10 @@ impl Node {
         requests: Vec<Request>,
         deadline: Instant,
     ) -> Vec<Result<Reply, Error>> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let replies = self.execute_in_order(caller, requests, deadline).await;
         let failed = replies.iter().filter(|reply| reply.is_err()).count();
-        self.0.meter.note(replies.len(), failed, begun.elapsed());
+        self.0.meter.record(replies.len(), failed, started.elapsed());
         replies
     }
 
@@ -119,8 +119,8 @@ impl Node {
         }
         let mut replies = Vec::with_capacity(requests.len());
         let first_write = requests.iter().position(Request::is_write);
-        let behind = requests.iter().rposition(Request::is_write).map_or(0, |last| last + 1);
-        let trailing = requests.split_off(behind);
+        let writes_end = requests.iter().rposition(Request::is_write).map_or(0, |last| last + 1);
+        let trailing = requests.split_off(writes_end);
         if let Some(first_write) = first_write {
             let writes = requests.split_off(first_write);
             self.read_into(caller, &requests, &mut deadline, &mut replies).await;
@@ -132,8 +132,8 @@ impl Node {
             self.write_into(caller, writes, &mut deadline, &mut replies).await;
             if replies.last().is_some_and(Result::is_ok) {
                 // What this node has just applied came after everything that was done before this call.
-                let read = self.read_behind_write(&trailing).await;
-                replies.extend(self.withhold(caller, read).into_iter().map(Ok));
+                let read = self.read_after_write(&trailing).await;
+                replies.extend(self.withhold_if_outdated(caller, read).into_iter().map(Ok));
             } else {
                 self.read_into(caller, &trailing, &mut deadline, &mut replies).await;
             }
@@ -216,25 +216,25 @@ impl Node {
         if caller.is_some() {
             self.await_users(self.consensus().deadline()).await?;
         }
-        let caller = self.to_guard(caller.as_ref()).cloned();
+        let caller = self.guarded_caller(caller.as_ref()).cloned();
         if operation.command.is_blocking() && !operation.command.is_write() {
             return self.wait_for_entries(operation, interrupt).await.map(|reply| (reply, None));
         }
-        let (interrupt_tx, interrupted) = oneshot::channel();
+        let (interrupt_tx, interrupt_rx) = oneshot::channel();
         let consensus = self.consensus().clone();
         // A task of its own, so that a wait is ended in the state even when the caller goes away.
-        let mut waiting = tokio::spawn(wait(consensus, caller, operation, interrupted));
+        let mut task = tokio::spawn(wait(consensus, caller, operation, interrupt_rx));
         let mut interrupt = pin!(interrupt);
-        let ended = tokio::select! {
-            ended = &mut waiting => ended,
-            how = &mut interrupt => {
+        let outcome = tokio::select! {
+            outcome = &mut task => outcome,
+            cause = &mut interrupt => {
                 // A wait that has just been served has no task left to interrupt.
-                let _served = interrupt_tx.send(how);
-                waiting.await
+                let _served = interrupt_tx.send(cause);
+                task.await
             }
         };
-        match ended {
-            Ok(reply) => reply.map_err(|error| self.explain(error)),
+        match outcome {
+            Ok(reply) => reply.map_err(|error| self.client_error(error)),
             // Its task has ended with the node, served or not.
             Err(_) => Err(Error::Unknown),
         }
@@ -250,7 +250,7 @@ impl Node {
     /// # Cancel safety
     /// Safe.
     pub async fn backup(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
-        self.consensus().backup().await.map_err(|error| self.explain(error))
+        self.consensus().backup().await.map_err(|error| self.client_error(error))
     }
 
     /// The same as an RDB file, which Redis loads. What is bound to a process is not in it.
@@ -261,12 +261,12 @@ impl Node {
     /// # Cancel safety
     /// Safe.
     pub async fn backup_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
-        self.consensus().backup_for_redis().await.map_err(|error| self.explain(error))
+        self.consensus().backup_for_redis().await.map_err(|error| self.client_error(error))
     }
 
     pub(super) async fn confirm(&self, deadline: Instant) -> Result<Timestamp, Error> {
         let confirmed = self.consensus().confirm_read_by(deadline).await;
-        confirmed.map_err(|error| self.explain(error))
+        confirmed.map_err(|error| self.client_error(error))
     }
 
     async fn read_into(
@@ -285,9 +285,9 @@ impl Node {
             Ok::<_, Error>((self.read_confirmed(at, requests, deadline).await?, deadline))
         };
         match read.await {
-            Ok((read, later)) => {
-                *deadline = later;
-                replies.extend(self.withhold(caller, read).into_iter().map(Ok));
+            Ok((read, extended)) => {
+                *deadline = extended;
+                replies.extend(self.withhold_if_outdated(caller, read).into_iter().map(Ok));
             }
             Err(error) => replies.extend(requests.iter().map(|_| Err(error.clone()))),
         }
@@ -301,37 +301,37 @@ impl Node {
         deadline: &mut Instant,
         replies: &mut Vec<Result<Reply, Error>>,
     ) {
-        let mut asking = Asking::default();
+        let mut exchange = PubSubExchange::default();
         while !requests.is_empty() {
-            let later = asking.split_off(self, &mut requests, fitting);
+            let rest = exchange.split_off(self, &mut requests, batch_len);
             let count = requests.len();
-            let guard = self.to_guard(caller).map(|caller| caller.guard(count));
+            let guard = self.guarded_caller(caller).map(|caller| caller.guard(count));
             let guards = usize::from(guard.is_some());
             if let Some(guard) = guard {
                 requests.insert(0, guard);
             }
             match self.consensus().submit_by(requests, *deadline).await {
-                Ok(mut done) => {
-                    self.publish_scripted(&mut done).await;
+                Ok(mut batch_replies) => {
+                    self.publish_script_messages(&mut batch_replies).await;
                     *deadline = self.consensus().deadline().max(*deadline);
-                    replies.extend(done.into_iter().skip(guards).map(Ok));
+                    replies.extend(batch_replies.into_iter().skip(guards).map(Ok));
                 }
                 Err(error) => {
-                    let error = self.explain(error);
+                    let error = self.client_error(error);
                     replies.extend((0..count).map(|_| Err(error.clone())));
                 }
             }
-            requests = later;
-            if asking.is_waiting() {
-                Box::pin(asking.conclude(self, &mut requests, replies, *deadline)).await;
+            requests = rest;
+            if exchange.is_in_flight() {
+                Box::pin(exchange.finish_run(self, &mut requests, replies, *deadline)).await;
             }
         }
     }
 
     /// Says what a failure of consensus means to a client.
-    pub(super) fn explain(&self, error: consensus::Error) -> Error {
+    pub(super) fn client_error(&self, error: consensus::Error) -> Error {
         match error {
-            consensus::Error::TryAgain => self.without_majority().unwrap_or(Error::TryAgain),
+            consensus::Error::TryAgain => self.quorum_error().unwrap_or(Error::TryAgain),
             consensus::Error::TooLarge { size, limit } => Error::TooLarge { size, limit },
             consensus::Error::Unknown | consensus::Error::SessionLost => Error::Unknown,
             consensus::Error::Stopped | consensus::Error::Fatal(_) | consensus::Error::Disk(_) => {
@@ -342,14 +342,14 @@ impl Node {
 }
 
 /// How many of the requests, at least one, have at most [`TOGETHER_MAX`] bytes together.
-fn fitting(requests: &[Request]) -> usize {
+fn batch_len(requests: &[Request]) -> usize {
     if requests.len() == 1 {
         return 1;
     }
     let mut bytes = 0usize;
     let fits = |request: &&Request| {
         bytes = bytes.saturating_add(codec::size_of(*request));
-        bytes <= TOGETHER_MAX
+        bytes <= BATCH_BYTES_MAX
     };
     requests.iter().take_while(fits).count().max(1)
 }
@@ -358,11 +358,11 @@ async fn wait(
     consensus: Consensus,
     caller: Option<Caller>,
     operation: Operation,
-    mut interrupted: oneshot::Receiver<Interrupt>,
+    mut interrupt_rx: oneshot::Receiver<Interrupt>,
 ) -> Result<(Reply, Option<Receipt>), consensus::Error> {
     let is_consumer = matches!(&operation.command,
         Command::List(ListCommand::Blocking(command)) if command.is_group_read());
-    let mut how = None;
+    let mut cause = None;
     loop {
         let reply = consensus.claim_for(caller.as_ref(), operation.clone()).await?;
         let Reply::Blocked(id) = reply else {
@@ -371,19 +371,19 @@ async fn wait(
         // From here on, whatever ends this early gives back what was taken.
         let receipt = consensus.receipt(id);
         let mut served = pin!(consensus.served(id));
-        let ended = tokio::select! {
-            ended = &mut served => ended,
-            asked = &mut interrupted, if how.is_none() => {
-                let Ok(asked) = asked else {
+        let outcome = tokio::select! {
+            outcome = &mut served => outcome,
+            signal = &mut interrupt_rx, if cause.is_none() => {
+                let Ok(signal) = signal else {
                     // The caller has gone away, and its receipt ends the wait.
                     return Ok((Reply::NilArray, None));
                 };
-                how = Some(asked);
-                end_wait(&consensus, operation.database, id, asked).await?;
+                cause = Some(signal);
+                end_wait(&consensus, operation.database, id, signal).await?;
                 served.await
             }
         };
-        match (ended, how) {
+        match (outcome, cause) {
             (Ok(reply), _) => {
                 let receipt = receipt.for_reply(&reply);
                 return Ok((reply, receipt));
@@ -404,9 +404,9 @@ async fn end_wait(
     consensus: &Consensus,
     database: u8,
     wait: WaitId,
-    how: Interrupt,
+    cause: Interrupt,
 ) -> Result<(), consensus::Error> {
-    let unblocked = how == Interrupt::Error;
+    let unblocked = cause == Interrupt::Error;
     let command = Command::List(ListCommand::EndWait { wait, unblocked });
     consensus.submit(vec![Request::One(Operation::new(database, command))]).await.map(drop)
 }

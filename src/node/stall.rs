@@ -10,7 +10,7 @@ use super::{Event, Node};
 use crate::command::settings::Setting;
 
 /// Since when the program hangs.
-pub(super) type Since = Mutex<Option<Instant>>;
+pub(super) type StalledSince = Mutex<Option<Instant>>;
 
 impl Node {
     /// Reports that the program has not run since `since`. A watchdog calls this repeatedly, until [`Node::resume_program`].
@@ -18,7 +18,7 @@ impl Node {
     /// While another node is in the cluster, the effect is that of a stalled process: claims end, and what [`Node::bound`] has
     /// written is hidden. The program must have no write under way, and must begin none until it has resumed.
     pub fn stall_program(&self, since: Instant) {
-        *self.0.stalled.lock() = Some(since);
+        *self.0.stalled_since.lock() = Some(since);
         let consensus = self.consensus();
         let has_peers = consensus.sessions().borrow().values().any(|peer| peer.node != self.0.id);
         if has_peers && consensus.hide_bound() {
@@ -32,7 +32,7 @@ impl Node {
     /// # Cancel safety
     /// Safe: the state is restored anyway.
     pub async fn resume_program(&self) {
-        *self.0.stalled.lock() = None;
+        *self.0.stalled_since.lock() = None;
         let mut events = self.events();
         if !self.consensus().show_bound() {
             return;
@@ -41,12 +41,12 @@ impl Node {
             while !matches!(events.next().await, None | Some(Event::SessionRenewed { .. })) {}
         };
         // Without a leader it takes longer. Later writes still come after it.
-        let _late = timeout(self.settings().duration(Setting::SessionTimeout), restored).await;
+        let _timed_out = timeout(self.settings().duration(Setting::SessionTimeout), restored).await;
     }
 
     /// For how many milliseconds the program has been hanging.
     pub(super) fn stalled_ms(&self) -> Option<u64> {
-        let time = self.0.stalled.lock().map(|since| since.elapsed())?;
+        let time = self.0.stalled_since.lock().map(|since| since.elapsed())?;
         Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
     }
 }

@@ -42,7 +42,7 @@ impl Node {
             tokio::select! {
                 biased;
                 () = wait.grown() => {}
-                how = &mut interrupt => return Ok(match how {
+                cause = &mut interrupt => return Ok(match cause {
                     Interrupt::Timeout => Reply::NilArray,
                     Interrupt::Error => command::Error::text(
                         "UNBLOCKED client unblocked via CLIENT UNBLOCK",
@@ -51,16 +51,16 @@ impl Node {
                 }),
             }
             // What is applied here is later than what was seen before.
-            replies = self.read_behind_write(&requests).await;
+            replies = self.read_after_write(&requests).await;
             let is_wrong_type = replies == [Reply::Error(command::Error::WrongType)];
-            if is_wrong_type && !self.has_entries(&requests[0]).await {
+            if is_wrong_type && !self.has_stream_entries(&requests[0]).await {
                 replies = vec![Reply::NilArray];
             }
         }
     }
 
     /// Tells whether one of the streams has entries for a reader. Another type at a key does not end a wait; only an entry does.
-    async fn has_entries(&self, request: &Request) -> bool {
+    async fn has_stream_entries(&self, request: &Request) -> bool {
         let Request::One(Operation {
             database,
             command: Command::Stream(StreamCommand::Read { streams, .. }),
@@ -69,12 +69,12 @@ impl Node {
         else {
             return false;
         };
-        let each = streams.iter().map(|stream| {
+        let reads = streams.iter().map(|stream| {
             let read =
                 StreamCommand::Read { streams: vec![stream.clone()], count: 1, timeout: None };
             Request::One(Operation::new(*database, Command::Stream(read)))
         });
-        let replies = self.read_behind_write(&each.collect::<Vec<_>>()).await;
+        let replies = self.read_after_write(&reads.collect::<Vec<_>>()).await;
         replies.iter().any(|reply| matches!(reply, Reply::Keyed(_)))
     }
 }

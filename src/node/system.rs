@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::consensus::Budget;
 
 /// How many of them make a second in `/proc/<pid>/stat`, on every architecture that Rust's Linux has.
-const TICKS: u32 = 100;
+const TICKS_PER_SECOND: u32 = 100;
 
 /// Memory of this process, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,11 +25,12 @@ pub(crate) struct Memory {
 
 impl Memory {
     pub(crate) fn read() -> Self {
-        let (own, machine) = (text("/proc/self/status"), text("/proc/meminfo"));
+        let (status, machine) =
+            (read_or_empty("/proc/self/status"), read_or_empty("/proc/meminfo"));
         Self {
-            resident: size(&own, "VmRSS"),
-            resident_peak: size(&own, "VmHWM"),
-            machine: size(&machine, "MemTotal"),
+            resident: parse_size(&status, "VmRSS"),
+            resident_peak: parse_size(&status, "VmHWM"),
+            machine: parse_size(&machine, "MemTotal"),
         }
     }
 }
@@ -38,11 +39,11 @@ impl Memory {
 pub(super) fn budget(log: u64) -> Budget {
     // PM2 passes its settings in the environment, this one in bytes.
     let pm2 = std::env::var("max_memory_restart").ok().and_then(|bytes| bytes.parse().ok());
-    let limits = text("/proc/self/limits");
-    let own = ["Max data size", "Max address space"].map(|name| soft_limit(&limits, name));
+    let limits = read_or_empty("/proc/self/limits");
+    let rlimits = ["Max data size", "Max address space"].map(|name| soft_limit(&limits, name));
     Budget {
-        process: own.into_iter().chain([pm2.filter(|bytes| *bytes > 0)]).flatten().min(),
-        group: group_limit(Path::new("/sys/fs/cgroup"), &text("/proc/self/cgroup")),
+        process: rlimits.into_iter().chain([pm2.filter(|bytes| *bytes > 0)]).flatten().min(),
+        group: cgroup_limit(Path::new("/sys/fs/cgroup"), &read_or_empty("/proc/self/cgroup")),
         machine: Memory::read().machine,
         log,
     }
@@ -54,11 +55,11 @@ fn soft_limit(lines: &str, name: &str) -> Option<u64> {
 }
 
 /// Finds the least limit among the cgroups of a process and their parents, in version 2 or 1. `groups` is `/proc/<pid>/cgroup`.
-fn group_limit(root: &Path, groups: &str) -> Option<(u64, u64)> {
+fn cgroup_limit(root: &Path, groups: &str) -> Option<(u64, u64)> {
     let read = |path: &Path, file| std::fs::read_to_string(path.join(file)).unwrap_or_default();
     let mut limits = Vec::new();
     for line in groups.lines() {
-        let Some((controllers, own)) = line.split_once(':').and_then(|it| it.1.split_once(':'))
+        let Some((controllers, cgroup)) = line.split_once(':').and_then(|it| it.1.split_once(':'))
         else {
             continue;
         };
@@ -67,12 +68,12 @@ fn group_limit(root: &Path, groups: &str) -> Option<(u64, u64)> {
             "memory" => (root.join("memory"), ["memory.limit_in_bytes"].as_slice()),
             _ => continue,
         };
-        let own = root.join(own.trim_start_matches('/'));
+        let cgroup = root.join(cgroup.trim_start_matches('/'));
         // A container may see its own cgroup as the root.
-        let own = if own.is_dir() { own } else { root.clone() };
-        for folder in own.ancestors().take_while(|folder| folder.starts_with(&root)) {
+        let cgroup = if cgroup.is_dir() { cgroup } else { root.clone() };
+        for folder in cgroup.ancestors().take_while(|folder| folder.starts_with(&root)) {
             let listed = read(folder, "cgroup.procs").lines().count() as u64;
-            let processes = if folder == own && listed > 0 { listed } else { u64::MAX };
+            let processes = if folder == cgroup && listed > 0 { listed } else { u64::MAX };
             let sizes = files.iter().filter_map(|file| read(folder, file).trim().parse().ok());
             limits.extend(sizes.map(|bytes| (bytes, processes)));
         }
@@ -82,24 +83,24 @@ fn group_limit(root: &Path, groups: &str) -> Option<(u64, u64)> {
 
 /// Processor time of this process: in the kernel, and outside of it.
 pub(crate) fn processor_time() -> Option<[Duration; 2]> {
-    times(&text("/proc/self/stat"))
+    parse_cpu_times(&read_or_empty("/proc/self/stat"))
 }
 
-fn text(path: &str) -> String {
+fn read_or_empty(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
 /// Reads a line such as `VmRSS:     1234 kB`.
-fn size(lines: &str, name: &str) -> Option<u64> {
+fn parse_size(lines: &str, name: &str) -> Option<u64> {
     let value = lines.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
     value.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1_024)
 }
 
 /// Reads the 15th and the 14th field; the second one is the program's name in parentheses, with whatever stands in it.
-fn times(stat: &str) -> Option<[Duration; 2]> {
-    let (_, behind_name) = stat.rsplit_once(')')?;
-    let mut fields = behind_name.split_whitespace().skip(11);
-    let mut time = || Some(Duration::from_secs(fields.next()?.parse().ok()?) / TICKS);
+fn parse_cpu_times(stat: &str) -> Option<[Duration; 2]> {
+    let (_, after_name) = stat.rsplit_once(')')?;
+    let mut fields = after_name.split_whitespace().skip(11);
+    let mut time = || Some(Duration::from_secs(fields.next()?.parse().ok()?) / TICKS_PER_SECOND);
     let (user, system) = (time()?, time()?);
     Some([system, user])
 }
@@ -127,21 +128,21 @@ mod tests {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, content).unwrap();
         }
-        let of = |groups| group_limit(root.path(), groups);
-        assert_eq!(of("0::/pod/small\n"), Some((500, 2)));
-        assert_eq!(of("0::/pod/free\n"), Some((900, u64::MAX)));
-        assert_eq!(of("4:cpu:/\n3:memory:/docker/unseen\n"), Some((300, 1)));
-        assert_eq!((of("0::/\n"), of("nonsense")), (None, None));
+        let limit_of = |groups| cgroup_limit(root.path(), groups);
+        assert_eq!(limit_of("0::/pod/small\n"), Some((500, 2)));
+        assert_eq!(limit_of("0::/pod/free\n"), Some((900, u64::MAX)));
+        assert_eq!(limit_of("4:cpu:/\n3:memory:/docker/unseen\n"), Some((300, 1)));
+        assert_eq!((limit_of("0::/\n"), limit_of("nonsense")), (None, None));
     }
 
     #[test]
-    fn sizes_and_times_are_read_and_what_is_not_there_is_absent() {
+    fn sizes_and_times_are_parsed_and_missing_values_are_none() {
         let lines = "Name:\tVmRSS\nVmRSSx:\t1 kB\nVmRSS:\t    2048 kB\nVmHWM:\t3\n";
-        assert_eq!(size(lines, "VmRSS"), Some(2_097_152));
-        assert_eq!((size(lines, "VmHWM"), size(lines, "MemTotal")), (None, None));
+        assert_eq!(parse_size(lines, "VmRSS"), Some(2_097_152));
+        assert_eq!((parse_size(lines, "VmHWM"), parse_size(lines, "MemTotal")), (None, None));
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 1 0 0 0 250 50 0 0 20";
         let (system, user) = (Duration::from_millis(500), Duration::from_millis(2_500));
-        assert_eq!(times(stat), Some([system, user]));
-        assert_eq!((times(""), times("7 (a) S 1")), (None, None));
+        assert_eq!(parse_cpu_times(stat), Some([system, user]));
+        assert_eq!((parse_cpu_times(""), parse_cpu_times("7 (a) S 1")), (None, None));
     }
 }

@@ -38,14 +38,15 @@ impl Node {
             let confirmed = self.confirm(self.consensus().deadline()).await;
             confirmed.map_err(|error| Error::Unreachable(error.to_string()))?;
         }
-        let absent = || Error::Unreachable(format!("node {node} is no member of the cluster"));
-        let peer = Peer { id: Some(node), address: find().ok_or_else(absent)? };
+        let not_a_member =
+            || Error::Unreachable(format!("node {node} is no member of the cluster"));
+        let peer = Peer { id: Some(node), address: find().ok_or_else(not_a_member)? };
         let mut sessions = self.consensus().sessions();
         // A dial to a frozen process takes longer than its session.
         tokio::select! {
             biased;
             stream = self.0.tunnels.connect(node, &peer, service) => stream,
-            _ended = sessions.wait_for(|open| open.values().all(|it| it.node != node)) => Err(absent()),
+            _ended = sessions.wait_for(|open| open.values().all(|it| it.node != node)) => Err(not_a_member()),
         }
     }
 }
@@ -60,11 +61,11 @@ pub(super) async fn run(node: Node) {
             () = node.ends() => break,
             changed = sessions.changed() => if changed.is_err() { break },
         }
-        let now = sessions.borrow_and_update().clone();
-        for (_, peer) in before.iter().filter(|(session, _)| !now.contains_key(session)) {
-            node.0.tunnels.cut(|other| other == peer.node, "its session has ended");
+        let current = sessions.borrow_and_update().clone();
+        for (_, peer) in before.iter().filter(|(session, _)| !current.contains_key(session)) {
+            node.0.tunnels.disconnect(|other| other == peer.node, "its session has ended");
         }
-        before = now;
+        before = current;
     }
     node.0.tunnels.stop();
 }

@@ -19,9 +19,9 @@ use crate::consensus::{self, KnownUsers};
 use crate::keyspace::Users;
 
 /// How often a node has its copy confirmed, while there are users.
-const CONFIRM_EVERY: Duration = Duration::from_secs(1);
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 /// How soon it tries again while the copy is not current.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The largest users file. It must fit one log entry.
 const FILE_BYTES_MAX: u64 = 512 * 1024;
 
@@ -33,8 +33,8 @@ impl ClusterConfig {
     #[doc(hidden)]
     pub fn read_users(&self) -> Result<Option<UsersFile>, config::Error> {
         let Some(path) = &self.users_file else { return Ok(None) };
-        let wrong = |why| format!("cluster.users_file {}: {why}", path.display());
-        read(path).map(Some).map_err(|why| config::Error::Secret(wrong(why)))
+        let with_path = |why| format!("cluster.users_file {}: {why}", path.display());
+        read(path).map(Some).map_err(|why| config::Error::Secret(with_path(why)))
     }
 }
 
@@ -63,7 +63,7 @@ impl Node {
         let current = async { users.wait_for(|known| known.is_current).await.is_ok() };
         match timeout_at(deadline, current).await {
             Ok(true) => Ok(()),
-            Ok(false) | Err(_) => Err(self.explain(consensus::Error::TryAgain)),
+            Ok(false) | Err(_) => Err(self.client_error(consensus::Error::TryAgain)),
         }
     }
 
@@ -75,8 +75,8 @@ impl Node {
     }
 
     /// Waits until the other nodes have a change of the users that this node has made.
-    pub(crate) async fn spread_users(&self) {
-        let silent = self.consensus().spread().await;
+    pub(crate) async fn propagate_users(&self) {
+        let silent = self.consensus().wait_all_applied().await;
         if !silent.is_empty() {
             tracing::warn!(nodes = ?silent, "some nodes have not confirmed a change of the users");
         }
@@ -92,16 +92,21 @@ impl Node {
     }
 
     /// The caller for a guard in the log. Below level 3 there are no users and no guards.
-    pub(super) fn to_guard<'a>(&self, caller: Option<&'a Caller>) -> Option<&'a Caller> {
+    pub(super) fn guarded_caller<'a>(&self, caller: Option<&'a Caller>) -> Option<&'a Caller> {
         caller.filter(|_| self.level() >= Level::V0_3)
     }
 
     /// Withholds what was read, if the caller's user has changed. The read was confirmed, so the copy has each earlier change.
-    pub(super) fn withhold(&self, caller: Option<&Caller>, mut read: Vec<Reply>) -> Vec<Reply> {
-        if caller.is_some_and(|it| self.consensus().users().borrow().users.of(it).is_none()) {
-            read.fill(users::outdated());
+    pub(super) fn withhold_if_outdated(
+        &self,
+        caller: Option<&Caller>,
+        mut replies: Vec<Reply>,
+    ) -> Vec<Reply> {
+        if caller.is_some_and(|it| self.consensus().users().borrow().users.for_caller(it).is_none())
+        {
+            replies.fill(users::outdated());
         }
-        read
+        replies
     }
 }
 
@@ -119,7 +124,7 @@ async fn keep_current(node: &Node) {
     let mut sessions = node.consensus().sessions();
     loop {
         let open = sessions.borrow_and_update().clone();
-        if node.consensus().session().is_some_and(|own| open.contains_key(&own)) {
+        if node.consensus().session().is_some_and(|session| open.contains_key(&session)) {
             break;
         }
         if sessions.changed().await.is_err() {
@@ -132,34 +137,34 @@ async fn keep_current(node: &Node) {
         let file = node.0.users_file.lock().clone();
         let mut is_current = true;
         if let Some(file) = &file {
-            let trouble = configure(node, &users, file).await;
+            let problem = submit_file(node, &users, file).await;
             // Any other user that is missing has no rights.
-            is_current = !file.users.contains_key(&DEFAULT) || has_had(node, file);
-            if let Some(text) = trouble.as_ref().filter(|_| trouble != warning) {
+            is_current = !file.users.contains_key(&DEFAULT) || was_loaded(node, file);
+            if let Some(text) = problem.as_ref().filter(|_| problem != warning) {
                 tracing::warn!("cluster.users_file is not in effect: {text}");
             }
-            warning = trouble;
+            warning = problem;
         }
         is_current &= !users.are_in_use() || node.consensus().confirm_read().await.is_ok();
         set_current(node, is_current);
         if users.are_in_use() || file.is_some() {
-            sleep(if is_current { CONFIRM_EVERY } else { RETRY }).await;
+            sleep(if is_current { CONFIRM_INTERVAL } else { RETRY_DELAY }).await;
         } else if changes.changed().await.is_err() {
             return;
         }
     }
 }
 
-fn has_had(node: &Node, file: &UsersFile) -> bool {
+fn was_loaded(node: &Node, file: &UsersFile) -> bool {
     node.consensus().users().borrow().users.files.contains(&file.digest)
 }
 
 fn set_current(node: &Node, is_current: bool) {
     let users = node.consensus().users();
-    let is_news = users.send_if_modified(|known| {
+    let has_changed = users.send_if_modified(|known| {
         std::mem::replace(&mut known.is_current, is_current) != is_current
     });
-    if is_news && !is_current {
+    if has_changed && !is_current {
         tracing::warn!(
             "this node cannot confirm the users, and serves no Redis client until it can"
         );
@@ -167,7 +172,7 @@ fn set_current(node: &Node, is_current: bool) {
 }
 
 /// Puts the file into the cluster, unless that has had it. Tells why it is not in effect.
-async fn configure(node: &Node, users: &Users, file: &UsersFile) -> Option<String> {
+async fn submit_file(node: &Node, users: &Users, file: &UsersFile) -> Option<String> {
     if users.files.contains(&file.digest) {
         let text =
             "the cluster has taken another file since; ACL LOAD at this node goes back to it";

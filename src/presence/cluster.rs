@@ -11,11 +11,11 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-use super::asked::{Parsed, parse};
+use super::budget::RetryBudget;
 use super::colyseus::Calls;
 use super::listeners::{Listeners, Upstream};
-use super::patience::Patience;
-use super::{Asked, Config, Error, Presence, Subscription, reading};
+use super::request::{ParsedRequest, parse};
+use super::{Asked, Config, Error, Presence, Subscription, typed_reply};
 use crate::command::entry::Binding;
 use crate::command::{Command, Operation, Reply, Request};
 use crate::node::bind::Patterns;
@@ -39,7 +39,7 @@ pub struct ClusterPresence {
 #[derive(Debug)]
 struct Inner {
     node: Node,
-    patience: Duration,
+    retry_timeout: Duration,
     patterns: Patterns,
     listeners: Arc<Listeners>,
     calls: Calls,
@@ -47,34 +47,34 @@ struct Inner {
 
 /// Brings a subscription into effect on all nodes.
 #[derive(Debug)]
-struct AllNodes {
+struct ClusterUpstream {
     node: Node,
-    patience: Duration,
+    retry_timeout: Duration,
 }
 
-impl Upstream for AllNodes {
-    fn wanted(&self, _topic: &Bytes, local: Local) -> BoxFuture<'static, Result<(), Error>> {
-        let (node, most) = (self.node.clone(), self.patience);
+impl Upstream for ClusterUpstream {
+    fn subscribe(&self, _topic: &Bytes, local: Local) -> BoxFuture<'static, Result<(), Error>> {
+        let (node, limit) = (self.node.clone(), self.retry_timeout);
         async move {
-            ready(&node, &mut Patience::new(most)).await?;
+            ready(&node, &mut RetryBudget::new(limit)).await?;
             local.in_effect().await;
             Ok(())
         }
         .boxed()
     }
 
-    fn unwanted(&self, _topic: &Bytes) {}
+    fn unsubscribe(&self, _topic: &Bytes) {}
 }
 
 /// Waits until the node is ready, as long as the patience lasts.
-async fn ready(node: &Node, patience: &mut Patience) -> Result<(), Error> {
+async fn ready(node: &Node, budget: &mut RetryBudget) -> Result<(), Error> {
     let ready = node.ready();
     let mut ready = std::pin::pin!(ready);
-    if (&mut ready).now_or_never().is_some() || patience.bound(ready).await.is_some() {
+    if (&mut ready).now_or_never().is_some() || budget.timeout(ready).await.is_some() {
         return Ok(());
     }
     let text = "TRYAGAIN this node is not ready; the command surely had no effect".to_owned();
-    Err(Error::Unavailable { text, waited: patience.spent() })
+    Err(Error::Unavailable { text, waited: budget.spent() })
 }
 
 impl ClusterPresence {
@@ -91,7 +91,7 @@ impl ClusterPresence {
     pub fn with(node: Node, config: &Config) -> Result<Self, Error> {
         let key_max = node.config().cluster.key_max;
         for bind in &config.bind {
-            if let Some(wanted) = bind.mistake(key_max.as_u64()) {
+            if let Some(wanted) = bind.pattern_error(key_max.as_u64()) {
                 let text = format!("bind: '{}' is not {wanted}", bind.key);
                 return Err(Error::Setting { text });
             }
@@ -100,13 +100,13 @@ impl ClusterPresence {
     }
 
     fn open(node: Node, config: &Config) -> Self {
-        let patience = config.patience;
-        let upstream = AllNodes { node: node.clone(), patience };
+        let retry_timeout = config.patience;
+        let upstream = ClusterUpstream { node: node.clone(), retry_timeout };
         let listeners =
             Listeners::new(node.pubsub().clone(), config.subscription, Box::new(upstream));
         let patterns = Patterns::new(&config.bind);
         let calls = Calls::new(node.pubsub().clone());
-        let inner = Inner { node, patience, patterns, listeners, calls };
+        let inner = Inner { node, retry_timeout, patterns, listeners, calls };
         Self { inner: Arc::new(inner), is_bound: false }
     }
 
@@ -124,8 +124,8 @@ impl ClusterPresence {
         &self.inner.node
     }
 
-    fn is_open(&self) -> Result<(), Error> {
-        if self.inner.listeners.is_shut() { Err(Error::ShutDown) } else { Ok(()) }
+    fn ensure_open(&self) -> Result<(), Error> {
+        if self.inner.listeners.is_closed() { Err(Error::ShutDown) } else { Ok(()) }
     }
 
     /// Whether what a command writes goes with this process, as far as this presence knows.
@@ -134,32 +134,36 @@ impl ClusterPresence {
     }
 
     /// Asks the node until each has its answer or must not be asked again.
-    async fn ask(&self, asked: &[Parsed], patience: &mut Patience) -> Vec<Result<Reply, Error>> {
-        let mut answers: Vec<Option<Result<Reply, Error>>> = asked.iter().map(|_| None).collect();
+    async fn execute_with_retry(
+        &self,
+        calls: &[ParsedRequest],
+        budget: &mut RetryBudget,
+    ) -> Vec<Result<Reply, Error>> {
+        let mut answers: Vec<Option<Result<Reply, Error>>> = calls.iter().map(|_| None).collect();
         loop {
-            let places: Vec<usize> = (0..).zip(&answers).filter_map(is_open).collect();
-            let parsed = || places.iter().filter_map(|place| asked.get(*place));
+            let pending: Vec<usize> = (0..).zip(&answers).filter_map(pending_index).collect();
+            let parsed = || pending.iter().filter_map(|index| calls.get(*index));
             let requests: Vec<Request> = parsed().map(|parsed| parsed.request.clone()).collect();
             let node = &self.inner.node;
-            let deadline = patience.deadline(node.config().consensus.request_timeout);
-            let replies = patience.watch(node.execute_by(requests, deadline)).await;
-            let is_last = replies.iter().all(Result::is_ok) || !patience.again().await;
+            let deadline = budget.deadline(node.config().consensus.request_timeout);
+            let replies = budget.charge(node.execute_by(requests, deadline)).await;
+            let is_last = replies.iter().all(Result::is_ok) || !budget.back_off().await;
             // Behind a write that failed, a read of the same call may have read too early.
-            let mut doubt = None;
-            for ((place, parsed), reply) in places.iter().zip(parsed()).zip(replies) {
+            let mut earlier_error = None;
+            for ((index, parsed), reply) in pending.iter().zip(parsed()).zip(replies) {
                 let may_repeat = match &reply {
-                    Ok(_) => doubt.is_some() && !parsed.request.is_write(),
-                    Err(_) => parsed.is_repeatable || is_surely_undone(&reply),
+                    Ok(_) => earlier_error.is_some() && !parsed.request.is_write(),
+                    Err(_) => parsed.is_idempotent || had_no_effect(&reply),
                 };
-                let reply = reply.map_err(|error| Error::of_node(&error, patience.spent()));
-                let reply = match (&doubt, reply) {
-                    (Some(doubt), Ok(_)) if may_repeat => Err(Error::clone(doubt)),
+                let reply = reply.map_err(|error| Error::from_node(&error, budget.spent()));
+                let reply = match (&earlier_error, reply) {
+                    (Some(earlier_error), Ok(_)) if may_repeat => Err(Error::clone(earlier_error)),
                     (_, reply) => reply.map(|reply| parsed.complete(reply)),
                 };
                 if let Err(error) = &reply {
-                    doubt = Some(error.clone());
+                    earlier_error = Some(error.clone());
                 }
-                if let Some(slot) = answers.get_mut(*place).filter(|_| is_last || !may_repeat) {
+                if let Some(slot) = answers.get_mut(*index).filter(|_| is_last || !may_repeat) {
                     *slot = Some(reply);
                 }
             }
@@ -172,8 +176,8 @@ impl ClusterPresence {
     async fn wait_for(&self, operation: Operation) -> Result<Reply, Error> {
         let time = operation.command.timeout();
         let node = &self.inner.node;
-        let mut patience = Patience::new(self.inner.patience);
-        ready(node, &mut patience).await?;
+        let mut budget = RetryBudget::new(self.inner.retry_timeout);
+        ready(node, &mut budget).await?;
         let interrupt = async move {
             match time {
                 Some(time) => tokio::time::sleep(time).await,
@@ -183,55 +187,57 @@ impl ClusterPresence {
         };
         let interrupt = interrupt.shared();
         loop {
-            let before = patience.spent();
-            let reply = patience.watch(node.wait(operation.clone(), interrupt.clone())).await;
-            let waited = patience.spent().saturating_sub(before);
+            let before = budget.spent();
+            let reply = budget.charge(node.wait(operation.clone(), interrupt.clone())).await;
+            let waited = budget.spent().saturating_sub(before);
             if waited > node.config().consensus.request_timeout.saturating_mul(2) {
                 // It had its place among those who wait; what failed is to get another.
-                patience = Patience::new(self.inner.patience);
+                budget = RetryBudget::new(self.inner.retry_timeout);
             }
             match reply {
                 Ok(reply) => return Ok(reply),
-                reply if is_surely_undone(&reply) && patience.again().await => {}
-                Err(error) => return Err(Error::of_node(&error, patience.spent())),
+                reply if had_no_effect(&reply) && budget.back_off().await => {}
+                Err(error) => return Err(Error::from_node(&error, budget.spent())),
             }
         }
     }
 }
 
 /// The place of what has no answer yet.
-fn is_open<T>((place, answer): (usize, &Option<T>)) -> Option<usize> {
-    answer.is_none().then_some(place)
+fn pending_index<T>((index, answer): (usize, &Option<T>)) -> Option<usize> {
+    answer.is_none().then_some(index)
 }
 
-const fn is_surely_undone(reply: &Result<Reply, node::Error>) -> bool {
+const fn had_no_effect(reply: &Result<Reply, node::Error>) -> bool {
     matches!(reply, Err(node::Error::TryAgain | node::Error::ClusterDown { .. }))
 }
 
 #[async_trait]
 impl Presence for ClusterPresence {
-    async fn execute(&self, asked: Vec<Asked>) -> Vec<Result<Reply, Error>> {
-        self.execute_after(Duration::ZERO, asked).await
+    async fn execute(&self, calls: Vec<Asked>) -> Vec<Result<Reply, Error>> {
+        self.execute_after(Duration::ZERO, calls).await
     }
 
     async fn execute_after(
         &self,
         waited: Duration,
-        asked: Vec<Asked>,
+        calls: Vec<Asked>,
     ) -> Vec<Result<Reply, Error>> {
-        if let Err(error) = self.is_open() {
-            return asked.iter().map(|_| Err(error.clone())).collect();
+        if let Err(error) = self.ensure_open() {
+            return calls.iter().map(|_| Err(error.clone())).collect();
         }
-        let mut patience = Patience::after(waited, self.inner.patience);
-        if let Err(error) = ready(&self.inner.node, &mut patience).await {
-            return asked.iter().map(|_| Err(error.clone())).collect();
+        let mut budget = RetryBudget::with_spent(waited, self.inner.retry_timeout);
+        if let Err(error) = ready(&self.inner.node, &mut budget).await {
+            return calls.iter().map(|_| Err(error.clone())).collect();
         }
-        let parse =
-            |asked| Parsed::new(asked, self.inner.node.key_max(), |command| self.binds(command));
-        let all: Vec<_> = asked.iter().map(parse).collect();
-        let parsed: Vec<Parsed> = all.iter().filter_map(|one| one.as_ref().ok()).cloned().collect();
-        let mut answers = self.ask(&parsed, &mut patience).await.into_iter();
-        let answer = |one: Result<Parsed, crate::command::Error>| match one {
+        let parse = |call| {
+            ParsedRequest::new(call, self.inner.node.key_max(), |command| self.binds(command))
+        };
+        let all: Vec<_> = calls.iter().map(parse).collect();
+        let parsed: Vec<ParsedRequest> =
+            all.iter().filter_map(|one| one.as_ref().ok()).cloned().collect();
+        let mut answers = self.execute_with_retry(&parsed, &mut budget).await.into_iter();
+        let answer = |one: Result<ParsedRequest, crate::command::Error>| match one {
             Ok(_parsed) => answers.next().unwrap_or(Err(Error::ShutDown)),
             Err(error) => Ok(error.into()),
         };
@@ -239,7 +245,7 @@ impl Presence for ClusterPresence {
     }
 
     async fn wait(&self, words: Vec<Bytes>) -> Result<Reply, Error> {
-        self.is_open()?;
+        self.ensure_open()?;
         match parse(&words, self.inner.node.key_max()) {
             Ok(command) => {
                 let binding = if self.binds(&command) { Binding::Node } else { Binding::None };
@@ -254,30 +260,30 @@ impl Presence for ClusterPresence {
     }
 
     async fn unsubscribe(&self, topic: &str) -> Result<(), Error> {
-        self.is_open()?;
+        self.ensure_open()?;
         self.inner.listeners.unsubscribe(topic);
         Ok(())
     }
 
     async fn publish(&self, topic: &str, payload: Bytes) -> Result<(), Error> {
-        self.is_open()?;
-        ready(&self.inner.node, &mut Patience::new(self.inner.patience)).await?;
+        self.ensure_open()?;
+        ready(&self.inner.node, &mut RetryBudget::new(self.inner.retry_timeout)).await?;
         self.inner.calls.publish(topic.as_bytes(), payload).map_err(Error::from)
     }
 
     async fn channels(&self, pattern: &str) -> Result<Vec<String>, Error> {
-        self.is_open()?;
-        ready(&self.inner.node, &mut Patience::new(self.inner.patience)).await?;
+        self.ensure_open()?;
+        ready(&self.inner.node, &mut RetryBudget::new(self.inner.retry_timeout)).await?;
         let pattern = Bytes::copy_from_slice(pattern.as_bytes());
         let channels = self.inner.node.channels(Kind::Channel, Some(pattern)).await;
-        Ok(channels.iter().map(reading::text).collect())
+        Ok(channels.iter().map(typed_reply::text).collect())
     }
 
-    fn set_max_listeners(&self, most: usize) {
-        self.inner.listeners.set_most(most);
+    fn set_max_listeners(&self, limit: usize) {
+        self.inner.listeners.set_max_listeners(limit);
     }
 
     async fn shutdown(&self) {
-        self.inner.listeners.shut();
+        self.inner.listeners.close();
     }
 }

@@ -21,28 +21,29 @@ use crate::node::bind::{Bind, BindTo};
 use crate::pubsub::{Error, Kind, PubSub, Reach};
 
 /// What a caller is told: the error that Colyseus itself makes of a call that was not answered, so that all goes on from there.
-const NOBODY: &[u8] = br#"[1,"ipc_timeout"]"#;
+const IPC_TIMEOUT_REPLY: &[u8] = br#"[1,"ipc_timeout"]"#;
 
 /// How often this node checks whether a subscriber still listens to the targets of calls that are not answered yet.
-const AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How many calls are remembered; of more, the oldest are left to the caller's own time-out.
-const OPEN_MAX: usize = 4096;
+const PENDING_MAX: usize = 4096;
 
 /// How many targets are asked about at once.
-const ASKED_MAX: usize = 512;
+const TARGETS_PER_POLL: usize = 512;
 
 /// For how long a call is remembered. Colyseus gives up after two seconds, unless it is told to wait longer.
-const OPEN_FOR: Duration = Duration::from_secs(60);
+const PENDING_TTL: Duration = Duration::from_secs(60);
 
 /// In which keys a process of Colyseus writes what is true only while it lives.
-const LIVING: [&str; 4] = ["roomcaches", "roomcount", "colyseus:nodes", "colyseus:user-rooms:*"];
+const BOUND_KEYS: [&str; 4] =
+    ["roomcaches", "roomcount", "colyseus:nodes", "colyseus:user-rooms:*"];
 
 /// Gives the keys whose writes are to go with a process of Colyseus, for [`Config::bind`](super::Config::bind): the listings of its
 /// rooms, its load, its address (0.16), and the rooms of its clients (0.18).
 #[must_use]
 pub fn bind() -> Vec<Bind> {
-    LIVING.map(|key| Bind { key: key.to_owned(), to: BindTo::Node }).into()
+    BOUND_KEYS.map(|key| Bind { key: key.to_owned(), to: BindTo::Node }).into()
 }
 
 /// The calls of one process. Cheap to clone; all clones are the same.
@@ -54,7 +55,7 @@ pub struct Calls {
 
 #[derive(Debug, Default)]
 struct State {
-    open: VecDeque<Call>,
+    pending: VecDeque<Call>,
     is_watching: bool,
 }
 
@@ -68,7 +69,7 @@ struct Call {
 
 impl fmt::Debug for Calls {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Calls").field("open", &self.state.lock().open.len()).finish()
+        out.debug_struct("Calls").field("open", &self.state.lock().pending.len()).finish()
     }
 }
 
@@ -112,15 +113,15 @@ impl Calls {
 
     /// Gives the error to the caller that waits for a reply on this node.
     fn fail(&self, reply: &[u8]) {
-        self.pubsub.announce(reply, Bytes::from_static(NOBODY));
+        self.pubsub.announce(reply, Bytes::from_static(IPC_TIMEOUT_REPLY));
     }
 
     fn remember(&self, call: Call) {
         let mut state = self.state.lock();
-        if state.open.len() >= OPEN_MAX {
-            state.open.pop_front();
+        if state.pending.len() >= PENDING_MAX {
+            state.pending.pop_front();
         }
-        state.open.push_back(call);
+        state.pending.push_back(call);
         if !std::mem::replace(&mut state.is_watching, true) {
             tokio::spawn(self.clone().watch());
         }
@@ -128,7 +129,7 @@ impl Calls {
 
     /// Asks again about the targets of calls that are not answered, until there are none.
     async fn watch(self) {
-        let mut ticks = tokio::time::interval_at(Instant::now() + AGAIN, AGAIN);
+        let mut ticks = tokio::time::interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -136,9 +137,9 @@ impl Calls {
                 return;
             };
             let reaches = self.pubsub.listeners(Kind::Channel, targets.clone()).await;
-            let asked = targets.into_iter().zip(reaches);
+            let results = targets.into_iter().zip(reaches);
             let lost: BTreeSet<Bytes> =
-                asked.filter(|(_, reach)| reach.is_nobody()).map(|(target, _)| target).collect();
+                results.filter(|(_, reach)| reach.is_nobody()).map(|(target, _)| target).collect();
             for reply in self.take(&lost) {
                 self.fail(&reply);
             }
@@ -151,16 +152,16 @@ impl Calls {
         let mut state = self.state.lock();
         let now = Instant::now();
         let is_open = |call: &Call| {
-            now.saturating_duration_since(call.since) < OPEN_FOR
+            now.saturating_duration_since(call.since) < PENDING_TTL
                 && self.pubsub.is_heard_here(Kind::Channel, &call.reply)
         };
-        state.open.retain(is_open);
-        if state.open.is_empty() {
+        state.pending.retain(is_open);
+        if state.pending.is_empty() {
             state.is_watching = false;
             return None;
         }
-        let targets: BTreeSet<&Bytes> = state.open.iter().map(|call| &call.target).collect();
-        Some(targets.into_iter().take(ASKED_MAX).cloned().collect())
+        let targets: BTreeSet<&Bytes> = state.pending.iter().map(|call| &call.target).collect();
+        Some(targets.into_iter().take(TARGETS_PER_POLL).cloned().collect())
     }
 
     /// Takes the calls to these targets out; gives where their replies would come.
@@ -169,10 +170,10 @@ impl Calls {
             return Vec::new();
         }
         let mut state = self.state.lock();
-        let open = std::mem::take(&mut state.open).into_iter();
+        let pending = std::mem::take(&mut state.pending).into_iter();
         let (lost, left): (VecDeque<Call>, VecDeque<Call>) =
-            open.partition(|call| targets.contains(&call.target));
-        state.open = left;
+            pending.partition(|call| targets.contains(&call.target));
+        state.pending = left;
         lost.into_iter().map(|call| call.reply).collect()
     }
 }
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_is_told_from_other_messages() {
+    fn calls_are_distinguished_from_other_messages() {
         let id = Some("ipc:aB3".to_owned());
         assert_eq!(call("p:x", r#"["healthcheck","aB3",null]"#), id);
         assert_eq!(call("p:x", r#"[null,"aB3",["game",{"a":[1]},null]]"#), id);
@@ -246,7 +247,7 @@ mod tests {
         }
     }
 
-    fn listens(pubsub: &PubSub, channel: &str) -> Subscriber {
+    fn subscribe(pubsub: &PubSub, channel: &str) -> Subscriber {
         let subscriber = pubsub.subscriber();
         assert!(subscriber.subscribe(Kind::Channel, channel.as_bytes()).unwrap().is_new());
         subscriber
@@ -258,23 +259,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_that_nobody_takes_fails_at_once() {
+    async fn call_without_subscriber_fails_at_once() {
         let pubsub = PubSub::local(Config::default());
         let calls = Calls::new(pubsub.clone());
-        let caller = listens(&pubsub, "ipc:1");
-        let begun = Instant::now();
+        let caller = subscribe(&pubsub, "ipc:1");
+        let started = Instant::now();
         calls.publish(b"$gone", Bytes::from_static(br#"["m","1",[]]"#)).unwrap();
-        assert_eq!(next(&caller).await, NOBODY);
-        assert!(begun.elapsed() < Duration::from_millis(10));
-        assert_eq!(calls.state.lock().open.len(), 0);
+        assert_eq!(next(&caller).await, IPC_TIMEOUT_REPLY);
+        assert!(started.elapsed() < Duration::from_millis(10));
+        assert_eq!(calls.state.lock().pending.len(), 0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_that_somebody_took_fails_once_nobody_listens_any_more() {
+    async fn pending_call_fails_when_its_target_unsubscribes() {
         let pubsub = PubSub::local(Config::default());
         let calls = Calls::new(pubsub.clone());
         let (room, caller, other) =
-            (listens(&pubsub, "$room"), listens(&pubsub, "ipc:1"), listens(&pubsub, "ipc:2"));
+            (subscribe(&pubsub, "$room"), subscribe(&pubsub, "ipc:1"), subscribe(&pubsub, "ipc:2"));
         for id in ["1", "2"] {
             let payload = format!(r#"["m","{id}",[]]"#);
             calls.publish(b"$room", Bytes::from(payload)).unwrap();
@@ -282,26 +283,26 @@ mod tests {
         next(&room).await;
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(caller.try_receive(), Ok(None), "slow is not gone");
-        assert_eq!(calls.state.lock().open.len(), 2);
+        assert_eq!(calls.state.lock().pending.len(), 2);
         // The one was answered, and does not wait any more.
         drop(other);
         drop(room);
-        assert_eq!(next(&caller).await, NOBODY);
+        assert_eq!(next(&caller).await, IPC_TIMEOUT_REPLY);
         drop(caller);
-        tokio::time::sleep(AGAIN * 2).await;
+        tokio::time::sleep(POLL_INTERVAL * 2).await;
         let state = calls.state.lock();
-        assert!(state.open.is_empty() && !state.is_watching, "{state:?}");
+        assert!(state.pending.is_empty() && !state.is_watching, "{state:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_so_many_calls_are_remembered() {
+    async fn pending_calls_are_bounded() {
         let pubsub = PubSub::local(Config::default());
         let calls = Calls::new(pubsub.clone());
-        let (_room, _caller) = (listens(&pubsub, "$room"), listens(&pubsub, "ipc:1"));
-        for _ in 0..OPEN_MAX + 10 {
+        let (_room, _caller) = (subscribe(&pubsub, "$room"), subscribe(&pubsub, "ipc:1"));
+        for _ in 0..PENDING_MAX + 10 {
             calls.publish(b"$room", Bytes::from_static(br#"["m","1",[]]"#)).unwrap();
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
-        assert_eq!(calls.state.lock().open.len(), OPEN_MAX);
+        assert_eq!(calls.state.lock().pending.len(), PENDING_MAX);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::reading::Answer;
+use super::typed_reply::TypedReply;
 use super::{Asked, Error, Subscription};
 use crate::command::Reply;
 
@@ -28,16 +28,16 @@ use crate::command::Reply;
 pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     /// Asks commands that take effect in their order, and gives each its reply; a refusal is a reply. The other calls are
     /// made of this, and any other command of Redis on keys can be.
-    async fn execute(&self, asked: Vec<Asked>) -> Vec<Result<Reply, Error>>;
+    async fn execute(&self, calls: Vec<Asked>) -> Vec<Result<Reply, Error>>;
 
     /// The same for commands that have `waited` for their turn already: a presence that tries again takes so much less time.
     async fn execute_after(
         &self,
         waited: Duration,
-        asked: Vec<Asked>,
+        calls: Vec<Asked>,
     ) -> Vec<Result<Reply, Error>> {
-        let _any_time = waited;
-        self.execute(asked).await
+        let _unused = waited;
+        self.execute(calls).await
     }
 
     /// Asks a command that waits for an element of a list (`BRPOP`, `BLPOP`, `BLMOVE`, …), by its words.
@@ -73,7 +73,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
 
     /// Sets how many subscriptions of this presence one topic may have before a warning is logged, once for each topic; 0 for
     /// none at all, which is the default.
-    fn set_max_listeners(&self, most: usize);
+    fn set_max_listeners(&self, limit: usize);
 
     /// Ends the presence: its subscriptions end, and later calls fail with [`Error::ShutDown`]. A node beneath it stays.
     ///
@@ -97,7 +97,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: a topic that is too long, or one subscription too many ([`Error::Messages`]).
     async fn subscribe(&self, topic: &str) -> Result<Subscription, Error> {
-        let subscription = self.listen().of_one_topic();
+        let subscription = self.listen().single_topic();
         subscription.add(topic).await?;
         Ok(subscription)
     }
@@ -108,7 +108,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     /// EXISTS key
     /// ```
     async fn exists(&self, key: &str) -> Result<bool, Error> {
-        answer(self, "EXISTS", &[key]).await?.flag()
+        query(self, "EXISTS", &[key]).await?.flag()
     }
 
     /// Sets a key to a string, whatever it held, and drops its deadline.
@@ -119,7 +119,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: a value that is too large.
     async fn set(&self, key: &str, value: Bytes) -> Result<(), Error> {
-        answer_with(self, "SET", &[key], [value]).await?.done()
+        query_with(self, "SET", &[key], [value]).await?.ok()
     }
 
     /// Sets a key to a string that expires.
@@ -130,7 +130,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `ERR invalid expire time in 'setex' command` for 0 seconds and less; nothing is stored then.
     async fn setex(&self, key: &str, value: Bytes, seconds: i64) -> Result<(), Error> {
-        answer_with(self, "SETEX", &[key, &seconds.to_string()], [value]).await?.done()
+        query_with(self, "SETEX", &[key, &seconds.to_string()], [value]).await?.ok()
     }
 
     /// Lets a key expire; at 0 seconds and less it is gone at once. Gives false when there is no such key.
@@ -141,7 +141,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `ERR invalid expire time in 'expire' command` for a time that cannot be.
     async fn expire(&self, key: &str, seconds: i64) -> Result<bool, Error> {
-        answer(self, "EXPIRE", &[key, &seconds.to_string()]).await?.flag()
+        query(self, "EXPIRE", &[key, &seconds.to_string()]).await?.flag()
     }
 
     /// Gives the string at a key, if there is one.
@@ -152,7 +152,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`.
     async fn get(&self, key: &str) -> Result<Option<Bytes>, Error> {
-        answer(self, "GET", &[key]).await?.value()
+        query(self, "GET", &[key]).await?.value()
     }
 
     /// Removes a key of any type; gives false when there was none.
@@ -161,7 +161,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     /// DEL key
     /// ```
     async fn del(&self, key: &str) -> Result<bool, Error> {
-        answer(self, "DEL", &[key]).await?.flag()
+        query(self, "DEL", &[key]).await?.flag()
     }
 
     /// Adds members to a set; gives how many were new.
@@ -172,7 +172,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`, and no member at all.
     async fn sadd(&self, key: &str, members: Vec<Bytes>) -> Result<u64, Error> {
-        answer_with(self, "SADD", &[key], members).await?.count()
+        query_with(self, "SADD", &[key], members).await?.count()
     }
 
     /// Gives the members of a set, none if there is no such key.
@@ -183,7 +183,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`.
     async fn smembers(&self, key: &str) -> Result<Vec<Bytes>, Error> {
-        answer(self, "SMEMBERS", &[key]).await?.values()
+        query(self, "SMEMBERS", &[key]).await?.values()
     }
 
     /// Tells whether a set has a member.
@@ -194,7 +194,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`.
     async fn sismember(&self, key: &str, member: Bytes) -> Result<bool, Error> {
-        answer_with(self, "SISMEMBER", &[key], [member]).await?.flag()
+        query_with(self, "SISMEMBER", &[key], [member]).await?.flag()
     }
 
     /// Removes members from a set; gives how many were there.
@@ -205,7 +205,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`, and no member at all.
     async fn srem(&self, key: &str, members: Vec<Bytes>) -> Result<u64, Error> {
-        answer_with(self, "SREM", &[key], members).await?.count()
+        query_with(self, "SREM", &[key], members).await?.count()
     }
 
     /// Gives how many members a set has.
@@ -216,7 +216,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`.
     async fn scard(&self, key: &str) -> Result<u64, Error> {
-        answer(self, "SCARD", &[key]).await?.count()
+        query(self, "SCARD", &[key]).await?.count()
     }
 
     /// Gives the members that all sets have; none as soon as one key is missing.
@@ -227,7 +227,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`, and `ERR wrong number of arguments for 'sinter' command` without a key.
     async fn sinter(&self, keys: &[&str]) -> Result<Vec<Bytes>, Error> {
-        answer(self, "SINTER", keys).await?.values()
+        query(self, "SINTER", keys).await?.values()
     }
 
     /// Sets a field of a hash; gives true when it is new, false when it was overwritten.
@@ -238,7 +238,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`, and a value that is too large.
     async fn hset(&self, key: &str, field: &str, value: Bytes) -> Result<bool, Error> {
-        answer_with(self, "HSET", &[key, field], [value]).await?.flag()
+        query_with(self, "HSET", &[key, field], [value]).await?.flag()
     }
 
     /// Adds to the number in a field of a hash, which counts as 0 when it is missing; gives the sum.
@@ -249,7 +249,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`, `ERR hash value is not an integer`, and `ERR increment or decrement would overflow`.
     async fn hincrby(&self, key: &str, field: &str, by: i64) -> Result<i64, Error> {
-        answer(self, "HINCRBY", &[key, field, &by.to_string()]).await?.number()
+        query(self, "HINCRBY", &[key, field, &by.to_string()]).await?.number()
     }
 
     /// As [`Presence::hincrby`], and lets the whole hash expire, in one indivisible step.
@@ -268,7 +268,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
         let expire = words("EXPIRE", &[key, &seconds.to_string()]);
         let mut replies = self.execute(vec![Asked::transaction(vec![add, expire])]).await;
         let reply = replies.pop().unwrap_or(Err(Error::ShutDown))?;
-        Answer::new("HINCRBY", reply)?.first()?.number()
+        TypedReply::new("HINCRBY", reply)?.first()?.number()
     }
 
     /// Gives a field of a hash, if it is there.
@@ -279,7 +279,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`.
     async fn hget(&self, key: &str, field: &str) -> Result<Option<Bytes>, Error> {
-        answer(self, "HGET", &[key, field]).await?.value()
+        query(self, "HGET", &[key, field]).await?.value()
     }
 
     /// Gives all fields of a hash with their values, in no certain order; none if there is no such key.
@@ -290,7 +290,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`.
     async fn hgetall(&self, key: &str) -> Result<Vec<(String, Bytes)>, Error> {
-        answer(self, "HGETALL", &[key]).await?.pairs()
+        query(self, "HGETALL", &[key]).await?.pairs()
     }
 
     /// Removes a field of a hash; gives false when it was not there.
@@ -301,7 +301,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`.
     async fn hdel(&self, key: &str, field: &str) -> Result<bool, Error> {
-        answer(self, "HDEL", &[key, field]).await?.flag()
+        query(self, "HDEL", &[key, field]).await?.flag()
     }
 
     /// Gives how many fields a hash has.
@@ -312,7 +312,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`.
     async fn hlen(&self, key: &str) -> Result<u64, Error> {
-        answer(self, "HLEN", &[key]).await?.count()
+        query(self, "HLEN", &[key]).await?.count()
     }
 
     /// Adds 1 to the number at a key, which counts as 0 when it is missing; gives the sum.
@@ -323,7 +323,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`, `ERR value is not an integer or out of range`, and `ERR increment or decrement would overflow`.
     async fn incr(&self, key: &str) -> Result<i64, Error> {
-        answer(self, "INCR", &[key]).await?.number()
+        query(self, "INCR", &[key]).await?.number()
     }
 
     /// Takes 1 from the number at a key, as [`Presence::incr`].
@@ -334,7 +334,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: as [`Presence::incr`].
     async fn decr(&self, key: &str) -> Result<i64, Error> {
-        answer(self, "DECR", &[key]).await?.number()
+        query(self, "DECR", &[key]).await?.number()
     }
 
     /// Gives how many elements a list has.
@@ -345,7 +345,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`.
     async fn llen(&self, key: &str) -> Result<u64, Error> {
-        answer(self, "LLEN", &[key]).await?.count()
+        query(self, "LLEN", &[key]).await?.count()
     }
 
     /// Appends elements to the right of a list, one after the other; gives how many it has then.
@@ -356,7 +356,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`, and no element at all.
     async fn rpush(&self, key: &str, elements: Vec<Bytes>) -> Result<u64, Error> {
-        answer_with(self, "RPUSH", &[key], elements).await?.count()
+        query_with(self, "RPUSH", &[key], elements).await?.count()
     }
 
     /// Appends elements to the left of a list, one after the other, so that the last one stands first; gives how many it has
@@ -368,7 +368,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`, and no element at all.
     async fn lpush(&self, key: &str, elements: Vec<Bytes>) -> Result<u64, Error> {
-        answer_with(self, "LPUSH", &[key], elements).await?.count()
+        query_with(self, "LPUSH", &[key], elements).await?.count()
     }
 
     /// Takes the right-most element of a list, if there is one.
@@ -379,7 +379,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`.
     async fn rpop(&self, key: &str) -> Result<Option<Bytes>, Error> {
-        answer(self, "RPOP", &[key]).await?.value()
+        query(self, "RPOP", &[key]).await?.value()
     }
 
     /// Takes the left-most element of a list, if there is one.
@@ -390,7 +390,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     ///
     /// Refused: `WRONGTYPE`.
     async fn lpop(&self, key: &str) -> Result<Option<Bytes>, Error> {
-        answer(self, "LPOP", &[key]).await?.value()
+        query(self, "LPOP", &[key]).await?.value()
     }
 
     /// Takes the right-most element of the first list that has one, or waits for it, at most `timeout`, or for ever. Gives the
@@ -411,15 +411,15 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
         keys: &[&str],
         timeout: Option<Duration>,
     ) -> Result<Option<(String, Bytes)>, Error> {
-        let mut asked = words("BRPOP", keys);
-        asked.push(seconds(timeout).into());
-        let answer = Answer::new("BRPOP", self.wait(asked).await?)?;
+        let mut args = words("BRPOP", keys);
+        args.push(timeout_arg(timeout).into());
+        let answer = TypedReply::new("BRPOP", self.wait(args).await?)?;
         Ok(answer.pairs()?.pop())
     }
 }
 
 /// A time-out as Redis reads it, where 0 is for ever and anything shorter than a millisecond is one.
-pub(super) fn seconds(timeout: Option<Duration>) -> String {
+pub(super) fn timeout_arg(timeout: Option<Duration>) -> String {
     let shortest = Duration::from_millis(1);
     timeout.map_or_else(|| "0".to_owned(), |time| time.max(shortest).as_secs_f64().to_string())
 }
@@ -429,21 +429,21 @@ pub(super) fn words(command: &'static str, texts: &[&str]) -> Vec<Bytes> {
     std::iter::once(Bytes::from_static(command.as_bytes())).chain(texts).collect()
 }
 
-pub(super) async fn answer<P: Presence + ?Sized>(
+pub(super) async fn query<P: Presence + ?Sized>(
     presence: &P,
     command: &'static str,
     texts: &[&str],
-) -> Result<Answer, Error> {
-    answer_with(presence, command, texts, []).await
+) -> Result<TypedReply, Error> {
+    query_with(presence, command, texts, []).await
 }
 
-pub(super) async fn answer_with<P: Presence + ?Sized>(
+pub(super) async fn query_with<P: Presence + ?Sized>(
     presence: &P,
     command: &'static str,
     texts: &[&str],
     values: impl IntoIterator<Item = Bytes> + Send,
-) -> Result<Answer, Error> {
-    let mut asked = words(command, texts);
-    asked.extend(values);
-    Answer::new(command, presence.command(asked).await?)
+) -> Result<TypedReply, Error> {
+    let mut args = words(command, texts);
+    args.extend(values);
+    TypedReply::new(command, presence.command(args).await?)
 }

@@ -74,7 +74,7 @@ impl Error {
     }
 
     /// Takes what a node says, after it was asked for `waited`.
-    pub(super) fn of_node(error: &node::Error, waited: Duration) -> Self {
+    pub(super) fn from_node(error: &node::Error, waited: Duration) -> Self {
         let text = error.to_string();
         match error {
             node::Error::TryAgain | node::Error::ClusterDown { .. } => {

@@ -7,12 +7,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::contract::{answer, answer_with, seconds, words};
-use super::reading::Answer;
+use super::contract::{query, query_with, timeout_arg, words};
+use super::typed_reply::TypedReply;
 use super::{Asked, Error, Presence};
 
 /// How often the members around one are asked for while it moves.
-const TRIES: usize = 4;
+const ATTEMPTS_MAX: usize = 4;
 
 /// A member of a leaderboard where it stands.
 #[derive(Clone, Debug, PartialEq)]
@@ -57,7 +57,7 @@ pub trait Leaderboard: Presence {
     ///
     /// Refused: `ERR value is not a valid float` for NaN.
     async fn zadd(&self, key: &str, member: Bytes, score: f64) -> Result<bool, Error> {
-        answer_with(self, "ZADD", &[key, &score.to_string()], [member]).await?.flag()
+        query_with(self, "ZADD", &[key, &score.to_string()], [member]).await?.flag()
     }
 
     /// Adds to the score of a member, which counts as 0 when it is missing; gives the sum.
@@ -68,7 +68,7 @@ pub trait Leaderboard: Presence {
     ///
     /// Refused: `ERR value is not a valid float` for NaN.
     async fn zincrby(&self, key: &str, member: Bytes, by: f64) -> Result<f64, Error> {
-        answer_with(self, "ZINCRBY", &[key, &by.to_string()], [member]).await?.sum()
+        query_with(self, "ZINCRBY", &[key, &by.to_string()], [member]).await?.required_score()
     }
 
     /// Gives the score of a member, if it is there.
@@ -77,7 +77,7 @@ pub trait Leaderboard: Presence {
     /// ZSCORE key member
     /// ```
     async fn zscore(&self, key: &str, member: Bytes) -> Result<Option<f64>, Error> {
-        answer_with(self, "ZSCORE", &[key], [member]).await?.score()
+        query_with(self, "ZSCORE", &[key], [member]).await?.score()
     }
 
     /// Gives the rank of a member, 0 for the highest score; none if it is not there.
@@ -86,7 +86,7 @@ pub trait Leaderboard: Presence {
     /// ZREVRANK key member
     /// ```
     async fn zrevrank(&self, key: &str, member: Bytes) -> Result<Option<u64>, Error> {
-        answer_with(self, "ZREVRANK", &[key], [member]).await?.rank()
+        query_with(self, "ZREVRANK", &[key], [member]).await?.rank()
     }
 
     /// Gives the members from one rank to another, both included, the highest first. The best ten are those from 0 to 9; from -1
@@ -102,7 +102,7 @@ pub trait Leaderboard: Presence {
         stop: i64,
     ) -> Result<Vec<(Bytes, f64)>, Error> {
         let (start, stop) = (start.to_string(), stop.to_string());
-        answer(self, "ZREVRANGE", &[key, &start, &stop, "WITHSCORES"]).await?.scored()
+        query(self, "ZREVRANGE", &[key, &start, &stop, "WITHSCORES"]).await?.scored()
     }
 
     /// Gives a member with those around it, up to `reach` on each side, the highest first; none if it is not there.
@@ -125,10 +125,10 @@ pub trait Leaderboard: Presence {
             let range = words("ZREVRANGE", &[key, bounds[0], bounds[1], "WITHSCORES"]);
             let mut replies = self.execute(vec![Asked::transaction(vec![find, range])]).await;
             let reply = replies.pop().unwrap_or(Err(Error::ShutDown))?;
-            let mut answers = Answer::new("ZREVRANGE", reply)?.each()?.into_iter();
+            let mut answers = TypedReply::new("ZREVRANGE", reply)?.split()?.into_iter();
             let (Some(find), Some(range)) = (answers.next(), answers.next()) else { break };
             rank = find.rank()?;
-            if rank == Some(middle) || attempt == TRIES {
+            if rank == Some(middle) || attempt == ATTEMPTS_MAX {
                 let rows = (first..).zip(range.scored()?);
                 let standing = |(rank, (member, score))| Standing { rank, member, score };
                 return Ok(rows.map(standing).collect());
@@ -145,7 +145,7 @@ pub trait Leaderboard: Presence {
     ///
     /// Refused: no member at all.
     async fn zrem(&self, key: &str, members: Vec<Bytes>) -> Result<u64, Error> {
-        answer_with(self, "ZREM", &[key], members).await?.count()
+        query_with(self, "ZREM", &[key], members).await?.count()
     }
 
     /// Gives how many members there are.
@@ -154,7 +154,7 @@ pub trait Leaderboard: Presence {
     /// ZCARD key
     /// ```
     async fn zcard(&self, key: &str) -> Result<u64, Error> {
-        answer(self, "ZCARD", &[key]).await?.count()
+        query(self, "ZCARD", &[key]).await?.count()
     }
 
     /// Takes the member with the lowest score off the first key that has one, or waits for it, at most `timeout`, or for ever.
@@ -174,9 +174,9 @@ pub trait Leaderboard: Presence {
         keys: &[&str],
         timeout: Option<Duration>,
     ) -> Result<Option<(String, Bytes, f64)>, Error> {
-        let mut asked = words("BZPOPMIN", keys);
-        asked.push(seconds(timeout).into());
-        Answer::new("BZPOPMIN", self.wait(asked).await?)?.popped()
+        let mut args = words("BZPOPMIN", keys);
+        args.push(timeout_arg(timeout).into());
+        TypedReply::new("BZPOPMIN", self.wait(args).await?)?.popped()
     }
 }
 

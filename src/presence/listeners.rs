@@ -19,22 +19,22 @@ use crate::pubsub::{Kind, Policy, PubSub, QueueLimits, Subscriber, Subscription 
 /// Where messages come from.
 pub(super) trait Upstream: std::fmt::Debug + Send + Sync {
     /// A topic has one listener more. The future resolves when every later publish is delivered to it. Must not wait before.
-    fn wanted(&self, topic: &Bytes, local: Local) -> BoxFuture<'static, Result<(), Error>>;
+    fn subscribe(&self, topic: &Bytes, local: Local) -> BoxFuture<'static, Result<(), Error>>;
 
     /// A topic has no listener any more.
-    fn unwanted(&self, topic: &Bytes);
+    fn unsubscribe(&self, topic: &Bytes);
 }
 
 /// Messages come from this process alone.
 #[derive(Debug)]
-pub(super) struct Here;
+pub(super) struct LocalUpstream;
 
-impl Upstream for Here {
-    fn wanted(&self, _topic: &Bytes, _local: Local) -> BoxFuture<'static, Result<(), Error>> {
+impl Upstream for LocalUpstream {
+    fn subscribe(&self, _topic: &Bytes, _local: Local) -> BoxFuture<'static, Result<(), Error>> {
         ready(Ok(())).boxed()
     }
 
-    fn unwanted(&self, _topic: &Bytes) {}
+    fn unsubscribe(&self, _topic: &Bytes) {}
 }
 
 /// One subscription's queue.
@@ -49,13 +49,13 @@ pub(super) struct Listener {
 
 #[derive(Debug, Default)]
 struct Table {
-    next: u64,
+    next_id: u64,
     /// Invariant: no topic is without a listener.
     topics: BTreeMap<Bytes, BTreeMap<u64, Weak<Listener>>>,
     listeners: BTreeMap<u64, Weak<Listener>>,
     /// How many listeners a topic may have before a warning; 0 for any number.
-    most: usize,
-    is_shut: bool,
+    max_listeners: usize,
+    is_closed: bool,
 }
 
 /// All subscriptions of one presence.
@@ -77,22 +77,22 @@ impl Listeners {
     }
 
     /// Tells whether it was shut.
-    pub(super) fn is_shut(&self) -> bool {
-        self.table.lock().is_shut
+    pub(super) fn is_closed(&self) -> bool {
+        self.table.lock().is_closed
     }
 
-    pub(super) fn set_most(&self, most: usize) {
-        self.table.lock().most = most;
+    pub(super) fn set_max_listeners(&self, limit: usize) {
+        self.table.lock().max_listeners = limit;
     }
 
     /// Opens a subscription to nothing yet.
     pub(super) fn listen(self: &Arc<Self>) -> Subscription {
         let subscriber = self.pubsub.subscriber_with(self.limits);
         let mut table = self.table.lock();
-        let id = table.next;
-        table.next = id.wrapping_add(1);
+        let id = table.next_id;
+        table.next_id = id.wrapping_add(1);
         let ends_when_unsubscribed = AtomicBool::new(false);
-        let ended = watch::Sender::new(table.is_shut);
+        let ended = watch::Sender::new(table.is_closed);
         let listener = Arc::new(Listener { id, subscriber, ends_when_unsubscribed, ended });
         table.listeners.insert(id, Arc::downgrade(&listener));
         drop(table);
@@ -106,7 +106,7 @@ impl Listeners {
     ) -> BoxFuture<'static, Result<(), Error>> {
         let topic = Bytes::copy_from_slice(topic.as_bytes());
         let mut table = self.table.lock();
-        if table.is_shut {
+        if table.is_closed {
             return ready(Err(Error::ShutDown)).boxed();
         }
         let local = listener.subscriber.subscribe_with(Kind::Channel, &topic, Policy::DropOldest);
@@ -114,21 +114,21 @@ impl Listeners {
             Ok(local) => local,
             Err(error) => return ready(Err(error.into())).boxed(),
         };
-        let most = table.most;
+        let most = table.max_listeners;
         let listeners = table.topics.entry(topic.clone()).or_default();
         listeners.insert(listener.id, Arc::downgrade(listener));
         if most > 0 && listeners.len() == most.saturating_add(1) {
             let topic = String::from_utf8_lossy(&topic);
             tracing::warn!(%topic, most, "presence: more subscriptions than set_max_listeners allows; is there a leak?");
         }
-        self.upstream.wanted(&topic, local)
+        self.upstream.subscribe(&topic, local)
     }
 
     pub(super) fn remove(&self, listener: &Listener, topic: &str) -> bool {
         let mut table = self.table.lock();
-        let was_there = listener.subscriber.unsubscribe(Kind::Channel, topic.as_bytes());
-        self.take_out(&mut table, listener, topic.as_bytes());
-        was_there
+        let was_subscribed = listener.subscriber.unsubscribe(Kind::Channel, topic.as_bytes());
+        self.detach(&mut table, listener, topic.as_bytes());
+        was_subscribed
     }
 
     /// Forgets a subscription that is dropped.
@@ -137,8 +137,8 @@ impl Listeners {
         table.listeners.remove(&listener.id);
         for topic in listener.topics() {
             // The rest of its name in the tables goes with the subscriber.
-            let _was_there = listener.subscriber.unsubscribe(Kind::Channel, &topic);
-            self.take_out(&mut table, listener, &topic);
+            let _was_subscribed = listener.subscriber.unsubscribe(Kind::Channel, &topic);
+            self.detach(&mut table, listener, &topic);
         }
     }
 
@@ -149,30 +149,30 @@ impl Listeners {
             return;
         };
         for listener in listeners.values().filter_map(Weak::upgrade) {
-            let _was_there = listener.subscriber.unsubscribe(Kind::Channel, &topic);
+            let _was_subscribed = listener.subscriber.unsubscribe(Kind::Channel, &topic);
             if listener.ends_when_unsubscribed.load(Ordering::Relaxed) {
                 listener.ended.send_replace(true);
             }
         }
-        self.upstream.unwanted(&topic);
+        self.upstream.unsubscribe(&topic);
     }
 
     /// Ends everything, for ever.
-    pub(super) fn shut(&self) {
+    pub(super) fn close(&self) {
         let mut table = self.table.lock();
-        table.is_shut = true;
+        table.is_closed = true;
         for listener in table.listeners.values().filter_map(Weak::upgrade) {
             for topic in listener.topics() {
-                let _was_there = listener.subscriber.unsubscribe(Kind::Channel, &topic);
+                let _was_subscribed = listener.subscriber.unsubscribe(Kind::Channel, &topic);
             }
             listener.ended.send_replace(true);
         }
         for topic in std::mem::take(&mut table.topics).into_keys() {
-            self.upstream.unwanted(&topic);
+            self.upstream.unsubscribe(&topic);
         }
     }
 
-    fn take_out(&self, table: &mut Table, listener: &Listener, topic: &[u8]) {
+    fn detach(&self, table: &mut Table, listener: &Listener, topic: &[u8]) {
         let Some(listeners) = table.topics.get_mut(topic) else {
             return;
         };
@@ -180,7 +180,7 @@ impl Listeners {
         if listeners.is_empty()
             && let Some((topic, _)) = table.topics.remove_entry(topic)
         {
-            self.upstream.unwanted(&topic);
+            self.upstream.unsubscribe(&topic);
         }
     }
 }

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::asked::{Parsed, parse};
-use super::listeners::{Here, Listeners};
+use super::listeners::{Listeners, LocalUpstream};
 use super::local_state::{BlockingOutcome, State};
-use super::{Asked, Error, Presence, Subscription, reading};
+use super::request::{ParsedRequest, parse};
+use super::{Asked, Error, Presence, Subscription, typed_reply};
 use crate::command::{Operation, Reply};
 use crate::ids::WaitId;
 use crate::keyspace::Limits;
@@ -45,9 +45,9 @@ struct Inner {
 }
 
 /// Ends a wait that no caller waits for any more.
-struct Waiter<'a>(&'a Inner, WaitId);
+struct WaitGuard<'a>(&'a Inner, WaitId);
 
-impl Drop for Waiter<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         let Self(inner, wait) = self;
         inner.state.lock().end_wait(inner.clock.read(), *wait);
@@ -59,20 +59,21 @@ impl LocalPresence {
     #[must_use]
     pub fn new(clock: Clock) -> Self {
         let pubsub = PubSub::local(pubsub::Config::default());
-        let listeners = Listeners::new(pubsub, QueueLimits::default(), Box::new(Here));
+        let listeners = Listeners::new(pubsub, QueueLimits::default(), Box::new(LocalUpstream));
         let state = Mutex::new(State::new(Limits::default(), clock.read()));
         Self(Arc::new(Inner { clock, state, listeners }))
     }
 
-    fn open(&self) -> Result<(), Error> {
-        if self.0.listeners.is_shut() { Err(Error::ShutDown) } else { Ok(()) }
+    fn ensure_open(&self) -> Result<(), Error> {
+        if self.0.listeners.is_closed() { Err(Error::ShutDown) } else { Ok(()) }
     }
 
-    fn ask(&self, asked: &Asked) -> Result<Reply, Error> {
-        self.open()?;
-        Ok(match Parsed::new(asked, usize::MAX, |_| false) {
+    fn execute_one(&self, call: &Asked) -> Result<Reply, Error> {
+        self.ensure_open()?;
+        Ok(match ParsedRequest::new(call, usize::MAX, |_| false) {
             Ok(parsed) => {
-                let reply = self.0.state.lock().ask(self.0.clock.read(), parsed.request.clone());
+                let reply =
+                    self.0.state.lock().execute(self.0.clock.read(), parsed.request.clone());
                 parsed.complete(reply)
             }
             Err(error) => error.into(),
@@ -88,23 +89,23 @@ impl Default for LocalPresence {
 
 #[async_trait]
 impl Presence for LocalPresence {
-    async fn execute(&self, asked: Vec<Asked>) -> Vec<Result<Reply, Error>> {
-        asked.iter().map(|asked| self.ask(asked)).collect()
+    async fn execute(&self, calls: Vec<Asked>) -> Vec<Result<Reply, Error>> {
+        calls.iter().map(|call| self.execute_one(call)).collect()
     }
 
     async fn wait(&self, words: Vec<Bytes>) -> Result<Reply, Error> {
-        self.open()?;
+        self.ensure_open()?;
         let command = match parse(&words, usize::MAX) {
             Ok(command) => command,
             Err(error) => return Ok(error.into()),
         };
         let time = command.timeout();
-        let begun = self.0.state.lock().wait(self.0.clock.read(), Operation::new(0, command));
-        let (wait, mut served) = match begun {
-            BlockingOutcome::Answered(reply) => return Ok(reply),
-            BlockingOutcome::Begun(wait, served) => (wait, served),
+        let outcome = self.0.state.lock().wait(self.0.clock.read(), Operation::new(0, command));
+        let (wait, mut served) = match outcome {
+            BlockingOutcome::Ready(reply) => return Ok(reply),
+            BlockingOutcome::Blocked(wait, served) => (wait, served),
         };
-        let waiter = Waiter(&self.0, wait);
+        let waiter = WaitGuard(&self.0, wait);
         let reply = match time {
             None => (&mut served).await,
             Some(time) => match timeout(time, &mut served).await {
@@ -123,13 +124,13 @@ impl Presence for LocalPresence {
     }
 
     async fn unsubscribe(&self, topic: &str) -> Result<(), Error> {
-        self.open()?;
+        self.ensure_open()?;
         self.0.listeners.unsubscribe(topic);
         Ok(())
     }
 
     async fn publish(&self, topic: &str, payload: Bytes) -> Result<(), Error> {
-        self.open()?;
+        self.ensure_open()?;
         let published =
             self.0.listeners.pubsub.publish(Kind::Channel, topic.as_bytes(), payload, false);
         // The number of receivers is known at once, and the caller does not need it.
@@ -137,17 +138,17 @@ impl Presence for LocalPresence {
     }
 
     async fn channels(&self, pattern: &str) -> Result<Vec<String>, Error> {
-        self.open()?;
+        self.ensure_open()?;
         let pattern = Bytes::copy_from_slice(pattern.as_bytes());
         let channels = self.0.listeners.pubsub.channels(Kind::Channel, Some(pattern)).await;
-        Ok(channels.iter().map(reading::text).collect())
+        Ok(channels.iter().map(typed_reply::text).collect())
     }
 
-    fn set_max_listeners(&self, most: usize) {
-        self.0.listeners.set_most(most);
+    fn set_max_listeners(&self, limit: usize) {
+        self.0.listeners.set_max_listeners(limit);
     }
 
     async fn shutdown(&self) {
-        self.0.listeners.shut();
+        self.0.listeners.close();
     }
 }

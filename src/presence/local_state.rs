@@ -12,15 +12,15 @@ use tokio::sync::oneshot;
 use crate::command::{Action, Command, Entry, ListCommand, Operation, Reply, Request};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
 use crate::keyspace::{Event, Keyspace, Limits};
-use crate::time::{Reading, Timestamp, UNNOTICED, UnixOffset};
+use crate::time::{DRIFT_TOLERANCE, Reading, Timestamp, UnixOffset};
 
 /// What came of a command that may wait.
 #[derive(Debug)]
 pub(super) enum BlockingOutcome {
     /// It was answered at once.
-    Answered(Reply),
+    Ready(Reply),
     /// It waits.
-    Begun(WaitId, oneshot::Receiver<Reply>),
+    Blocked(WaitId, oneshot::Receiver<Reply>),
 }
 
 /// The state of one process.
@@ -28,7 +28,7 @@ pub(super) enum BlockingOutcome {
 pub(super) struct State {
     keyspace: Keyspace,
     /// What the clocks said when it was made.
-    begun: Reading,
+    created_at: Reading,
     index: u64,
     session: SessionId,
     serial: u64,
@@ -36,20 +36,20 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn new(limits: Limits, begun: Reading) -> Self {
-        let now = begun.unix;
+    pub(super) fn new(limits: Limits, created_at: Reading) -> Self {
+        let now = created_at.unix;
         let keyspace = Keyspace::new(limits);
         let session = SessionId(1);
         let blocked = BTreeMap::new();
-        let mut state = Self { keyspace, begun, index: 0, session, serial: 0, blocked };
+        let mut state = Self { keyspace, created_at, index: 0, session, serial: 0, blocked };
         let placement = Placement::new("local", SocketAddr::from(([127, 0, 0, 1], 0)));
         state.apply(now, Action::Open { nonce: 0, node: NodeId::from_random(1), placement });
         state
     }
 
     /// Does what is asked, or reads it.
-    pub(super) fn ask(&mut self, clocks: Reading, request: Request) -> Reply {
-        let now = self.go_on(clocks);
+    pub(super) fn execute(&mut self, clocks: Reading, request: Request) -> Reply {
+        let now = self.advance_clock(clocks);
         if !request.is_write() {
             return self.keyspace.read_request(now, &request, None);
         }
@@ -58,20 +58,20 @@ impl State {
 
     /// Does what may have to wait.
     pub(super) fn wait(&mut self, clocks: Reading, operation: Operation) -> BlockingOutcome {
-        let now = self.go_on(clocks);
+        let now = self.advance_clock(clocks);
         let reply = self.write(now, Request::One(operation));
         let Reply::Blocked(wait) = reply else {
-            return BlockingOutcome::Answered(reply);
+            return BlockingOutcome::Ready(reply);
         };
         let (served, waiting) = oneshot::channel();
         self.blocked.insert(wait, served);
-        BlockingOutcome::Begun(wait, waiting)
+        BlockingOutcome::Blocked(wait, waiting)
     }
 
     /// Ends a wait, if it is still there, as if its time had run out.
     pub(super) fn end_wait(&mut self, clocks: Reading, wait: WaitId) {
         if self.blocked.contains_key(&wait) {
-            let now = self.go_on(clocks);
+            let now = self.advance_clock(clocks);
             let command = Command::List(ListCommand::EndWait { wait, unblocked: false });
             self.write(now, Request::One(Operation::new(0, command)));
         }
@@ -96,12 +96,12 @@ impl State {
     }
 
     /// Moves the state's clock by the time that has gone by, tells it of a wall clock that was set, and removes what is due.
-    fn go_on(&mut self, clocks: Reading) -> Timestamp {
-        let passed = clocks.steady.saturating_sub(self.begun.steady);
-        let now = self.begun.unix.saturating_add(passed);
+    fn advance_clock(&mut self, clocks: Reading) -> Timestamp {
+        let passed = clocks.steady.saturating_sub(self.created_at.steady);
+        let now = self.created_at.unix.saturating_add(passed);
         self.expire(now);
         let offset = UnixOffset::between(clocks.unix, now);
-        if self.keyspace.offset().is_none_or(|held| held.distance(offset) > UNNOTICED) {
+        if self.keyspace.offset().is_none_or(|held| held.distance(offset) > DRIFT_TOLERANCE) {
             self.apply(now, Action::SetUnixTime { offset });
             self.expire(now);
         }

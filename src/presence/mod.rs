@@ -4,7 +4,7 @@
 //! process, over a [`Node`](crate::node::Node), and against a Redis server. Invariant: the
 //! implementations give the same replies as Redis, so switching takes one line.
 
-mod asked;
+mod budget;
 mod cluster;
 pub mod colyseus;
 mod config;
@@ -15,24 +15,24 @@ mod leaderboard;
 mod listeners;
 mod local;
 mod local_state;
-mod patience;
 mod queue;
-mod reading;
 #[cfg(feature = "redis")]
 mod redis;
+mod request;
 mod subscription;
 #[cfg(test)]
 mod tests;
+mod typed_reply;
 
-pub use self::asked::Asked;
+pub use self::budget::{Running, left};
 pub use self::cluster::ClusterPresence;
 pub use self::config::Config;
 pub use self::contract::Presence;
 pub use self::error::Error;
 pub use self::leaderboard::{Leaderboard, Standing};
 pub use self::local::LocalPresence;
-pub use self::patience::{Running, left};
 pub use self::queue::Queue;
 #[cfg(feature = "redis")]
 pub use self::redis::{RedisConfig, RedisPresence};
+pub use self::request::Asked;
 pub use self::subscription::{Delivery, Message, Subscription};

@@ -12,42 +12,44 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::patience::Running;
+use super::budget::Running;
 use super::{Asked, Error, Presence};
 use crate::command::Reply;
 
 /// The most calls that go to the presence together.
-const TOGETHER_MAX: usize = 1024;
+const BATCH_LEN_MAX: usize = 1024;
 
 /// The most bytes of them, unless one alone is larger: they shall fit one log entry.
-const TOGETHER_BYTES_MAX: usize = 512 * 1024;
+const BATCH_BYTES_MAX: usize = 512 * 1024;
 
 /// Calls that were made further apart do not go together: each of them has its own time in which it is to be answered.
-const APART_MAX: Duration = Duration::from_secs(1);
+const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
-type Done<T> = oneshot::Sender<Result<T, Error>>;
+type ReplySender<T> = oneshot::Sender<Result<T, Error>>;
 
 /// What is done when its turn comes.
-type Act = Box<dyn FnOnce(&Arc<dyn Presence>) + Send>;
+type Callback = Box<dyn FnOnce(&Arc<dyn Presence>) + Send>;
 
 enum Job {
-    Ask(Asked, Done<Reply>, Instant),
-    Publish(String, Bytes, Done<()>),
-    Turn(Act, Done<()>),
+    Execute(Asked, ReplySender<Reply>, Instant),
+    Publish(String, Bytes, ReplySender<()>),
+    Run(Callback, ReplySender<()>),
 }
 
 impl Job {
     fn refuse(self, error: Error) {
         // Who does not wait any more needs no answer.
         match self {
-            Self::Ask(_, done, _) => drop(done.send(Err(error))),
-            Self::Publish(_, _, done) | Self::Turn(_, done) => drop(done.send(Err(error))),
+            Self::Execute(_, reply_tx, _) => drop(reply_tx.send(Err(error))),
+            Self::Publish(_, _, reply_tx) | Self::Run(_, reply_tx) => {
+                drop(reply_tx.send(Err(error)))
+            }
         }
     }
 }
 
 /// A presence that may not be there yet.
-type Coming = Option<Result<Arc<dyn Presence>, Error>>;
+type StartResult = Option<Result<Arc<dyn Presence>, Error>>;
 
 /// Calls in the order in which they were made: each takes its place when it is made and not when its future is polled, and works
 /// before the presence is there. Calls that wait together go to the presence together, so that under load many
@@ -55,50 +57,50 @@ type Coming = Option<Result<Arc<dyn Presence>, Error>>;
 #[derive(Clone)]
 pub struct Queue {
     outbox: mpsc::Sender<Job>,
-    presence: watch::Receiver<Coming>,
-    most: usize,
+    presence: watch::Receiver<StartResult>,
+    capacity: usize,
 }
 
 impl Queue {
     /// Makes a queue of at most `most` calls before a presence that `starting` will give, and the work that serves it, which is
     /// to be spawned. It ends when all clones of the queue are dropped. When starting fails, every call fails so.
     pub fn new(
-        most: usize,
+        capacity: usize,
         starting: impl Future<Output = Result<Arc<dyn Presence>, Error>> + Send + 'static,
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
-        let (outbox, inbox) = mpsc::channel(most);
-        let (here, presence) = watch::channel(None);
+        let (outbox, inbox) = mpsc::channel(capacity);
+        let (presence_tx, presence) = watch::channel(None);
         let work = async move {
             let started = starting.await;
-            here.send_replace(Some(started.clone()));
+            presence_tx.send_replace(Some(started.clone()));
             serve(started, inbox).await;
         };
-        (Self { outbox, presence, most }, work)
+        (Self { outbox, presence, capacity }, work)
     }
 
     /// Asks a command. It has its place in the order when this returns; the future gives the reply and may be dropped.
-    pub fn submit(&self, asked: Asked) -> BoxFuture<'static, Result<Reply, Error>> {
-        let (done, reply) = oneshot::channel();
-        self.push(Job::Ask(asked, done, Instant::now()));
-        answer(reply)
+    pub fn submit(&self, call: Asked) -> BoxFuture<'static, Result<Reply, Error>> {
+        let (reply_tx, reply) = oneshot::channel();
+        self.push(Job::Execute(call, reply_tx, Instant::now()));
+        await_reply(reply)
     }
 
     /// Publishes, behind the effect of everything that was submitted before.
     pub fn publish(&self, topic: String, payload: Bytes) -> BoxFuture<'static, Result<(), Error>> {
-        let (done, published) = oneshot::channel();
-        self.push(Job::Publish(topic, payload, done));
-        answer(published)
+        let (reply_tx, published) = oneshot::channel();
+        self.push(Job::Publish(topic, payload, reply_tx));
+        await_reply(published)
     }
 
     /// Does something with the presence when everything that was submitted before has been answered; it must not wait. With
     /// an empty `act`, the future tells when that is so.
     pub fn turn(
         &self,
-        act: impl FnOnce(&Arc<dyn Presence>) + Send + 'static,
+        callback: impl FnOnce(&Arc<dyn Presence>) + Send + 'static,
     ) -> BoxFuture<'static, Result<(), Error>> {
-        let (done, ended) = oneshot::channel();
-        self.push(Job::Turn(Box::new(act), done));
-        answer(ended)
+        let (reply_tx, ended) = oneshot::channel();
+        self.push(Job::Run(Box::new(callback), reply_tx));
+        await_reply(ended)
     }
 
     /// Asks a command that waits, as [`Presence::wait`]: outside the order, as on a connection of its own.
@@ -111,8 +113,8 @@ impl Queue {
     pub fn presence(&self) -> BoxFuture<'static, Result<Arc<dyn Presence>, Error>> {
         let mut presence = self.presence.clone();
         async move {
-            let here = presence.wait_for(Option::is_some).await.map_err(|_| Error::ShutDown)?;
-            here.clone().unwrap_or(Err(Error::ShutDown))
+            let started = presence.wait_for(Option::is_some).await.map_err(|_| Error::ShutDown)?;
+            started.clone().unwrap_or(Err(Error::ShutDown))
         }
         .boxed()
     }
@@ -121,7 +123,7 @@ impl Queue {
         match self.outbox.try_send(job) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(job)) => {
-                job.refuse(Error::QueueFull { waiting: self.most });
+                job.refuse(Error::QueueFull { waiting: self.capacity });
             }
             Err(mpsc::error::TrySendError::Closed(job)) => job.refuse(Error::ShutDown),
         }
@@ -130,21 +132,21 @@ impl Queue {
 
 impl std::fmt::Debug for Queue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Queue").field("most", &self.most).finish_non_exhaustive()
+        f.debug_struct("Queue").field("most", &self.capacity).finish_non_exhaustive()
     }
 }
 
-fn answer<T: Send + 'static>(
+fn await_reply<T: Send + 'static>(
     reply: oneshot::Receiver<Result<T, Error>>,
 ) -> BoxFuture<'static, Result<T, Error>> {
     reply.map(|reply| reply.unwrap_or(Err(Error::ShutDown))).boxed()
 }
 
 async fn serve(started: Result<Arc<dyn Presence>, Error>, mut inbox: mpsc::Receiver<Job>) {
-    let mut held = None;
+    let mut next_job = None;
     let mut running = Running::default();
     loop {
-        let job = match held.take() {
+        let job = match next_job.take() {
             Some(job) => job,
             None => match inbox.recv().await {
                 Some(job) => job,
@@ -159,54 +161,54 @@ async fn serve(started: Result<Arc<dyn Presence>, Error>, mut inbox: mpsc::Recei
             }
         };
         match job {
-            Job::Ask(asked, done, called) => {
+            Job::Execute(call, reply_tx, called) => {
                 running.look();
-                let first = (asked, done, called);
-                held = ask_together(presence, &mut inbox, &mut running, first).await;
+                let first = (call, reply_tx, called);
+                next_job = execute_batch(presence, &mut inbox, &mut running, first).await;
             }
-            Job::Publish(topic, payload, done) => {
+            Job::Publish(topic, payload, reply_tx) => {
                 // Who does not wait any more needs no answer, here and below.
-                let _gone = done.send(presence.publish(&topic, payload).await);
+                let _gone = reply_tx.send(presence.publish(&topic, payload).await);
             }
-            Job::Turn(act, done) => {
-                act(presence);
-                let _gone = done.send(Ok(()));
+            Job::Run(callback, reply_tx) => {
+                callback(presence);
+                let _gone = reply_tx.send(Ok(()));
             }
         }
     }
 }
 
 /// Asks a command and those that wait behind it; gives what is next in the order and no command.
-async fn ask_together(
+async fn execute_batch(
     presence: &Arc<dyn Presence>,
     inbox: &mut mpsc::Receiver<Job>,
     running: &mut Running,
-    (first, done, called): (Asked, Done<Reply>, Instant),
+    (first, reply_tx, called): (Asked, ReplySender<Reply>, Instant),
 ) -> Option<Job> {
     let mut bytes = first.size();
-    let (mut all, mut waiting) = (vec![first], vec![done]);
-    let mut held = None;
-    while all.len() < TOGETHER_MAX {
+    let (mut batch, mut senders) = (vec![first], vec![reply_tx]);
+    let mut next_job = None;
+    while batch.len() < BATCH_LEN_MAX {
         match inbox.try_recv() {
-            Ok(Job::Ask(asked, done, at))
-                if bytes.saturating_add(asked.size()) <= TOGETHER_BYTES_MAX
-                    && at.saturating_duration_since(called) <= APART_MAX =>
+            Ok(Job::Execute(call, reply_tx, at))
+                if bytes.saturating_add(call.size()) <= BATCH_BYTES_MAX
+                    && at.saturating_duration_since(called) <= BATCH_WINDOW =>
             {
-                bytes = bytes.saturating_add(asked.size());
-                all.push(asked);
-                waiting.push(done);
+                bytes = bytes.saturating_add(call.size());
+                batch.push(call);
+                senders.push(reply_tx);
             }
             Ok(job) => {
-                held = Some(job);
+                next_job = Some(job);
                 break;
             }
             Err(_empty_or_closed) => break,
         }
     }
-    let replies = presence.execute_after(running.waited(called), all);
+    let replies = presence.execute_after(running.waited(called), batch);
     let replies = running.watch(replies).await;
-    for (done, reply) in waiting.into_iter().zip(replies) {
-        let _gone = done.send(reply);
+    for (reply_tx, reply) in senders.into_iter().zip(replies) {
+        let _gone = reply_tx.send(reply);
     }
-    held
+    next_job
 }

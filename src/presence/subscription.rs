@@ -85,7 +85,7 @@ impl Subscription {
     }
 
     /// Makes it end with its last topic.
-    pub(super) fn of_one_topic(self) -> Self {
+    pub(super) fn single_topic(self) -> Self {
         self.listener.end_when_unsubscribed();
         self
     }
@@ -108,7 +108,7 @@ impl Subscription {
     /// Gives the topics, in no certain order.
     #[must_use]
     pub fn topics(&self) -> Vec<String> {
-        self.listener.topics().iter().map(super::reading::text).collect()
+        self.listener.topics().iter().map(super::typed_reply::text).collect()
     }
 
     /// Waits for the next message, or for the news that some are missing; `None` once it has ended: its presence was shut

@@ -81,12 +81,12 @@ pub struct Config {
 }
 
 /// What a name may have at most, so that lists of names fit frames whatever the configuration says.
-const NAME_MAX_MAX: u64 = 512 * 1024;
+const NAME_MAX_CAP: u64 = 512 * 1024;
 
 impl Config {
     /// Gives the most bytes of a name.
     pub(super) fn name_limit(&self) -> u64 {
-        self.name_max.as_u64().min(NAME_MAX_MAX)
+        self.name_max.as_u64().min(NAME_MAX_CAP)
     }
 }
 

@@ -11,14 +11,14 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
-use super::interest::effect::WayBack;
+use super::interest::actions::ReturnPath;
 use super::interest::{self, Interest, Ticket};
-use super::peers::arrivals::Arrivals;
+use super::peers::arrivals::InboundStreams;
 use super::peers::peer_stream::{Links, PeerStream};
 use super::peers::wire::Answer;
-use super::queries::gather::Gather;
+use super::queries::gather::Collector;
 use super::queries::tally::Tally;
-use super::replies::Replies;
+use super::replies::ReplyRoutes;
 use super::requests::Requests;
 use super::subscribers::causal::{CausalGate, Positions};
 use super::subscribers::queue::{Queue, Totals};
@@ -53,23 +53,23 @@ pub(super) struct State {
     pub(super) table: Table<Listener>,
     pub(super) interest: Interest,
     pub(super) peer_streams: BTreeMap<NodeId, PeerStream>,
-    pub(super) arrivals: Arrivals,
+    pub(super) arrivals: InboundStreams,
     /// How each publisher whose stream is heard is answered.
-    pub(super) ways_back: BTreeMap<NodeId, Arc<WayBack>>,
+    pub(super) return_paths: BTreeMap<NodeId, Arc<ReturnPath>>,
     /// Who waits until a subscription is in effect.
-    pub(super) waiting: BTreeMap<Ticket, oneshot::Sender<()>>,
-    pub(super) counts: Gather<Tally>,
-    pub(super) questions: Gather<Vec<Answer>>,
+    pub(super) graft_waiters: BTreeMap<Ticket, oneshot::Sender<()>>,
+    pub(super) counts: Collector<Tally>,
+    pub(super) queries: Collector<Vec<Answer>>,
     /// The members that were asked for their peer stream, by the id of the request.
-    pub(super) attaching: BTreeMap<u64, (NodeId, oneshot::Sender<()>)>,
+    pub(super) pending_attaches: BTreeMap<u64, (NodeId, oneshot::Sender<()>)>,
     pub(super) requests: Requests,
-    pub(super) replies: Replies,
+    pub(super) replies: ReplyRoutes,
     /// The last number given to a request, a peer stream or a QUIC stream.
     last_number: u64,
     /// Peers that are linked later have missed the messages published before.
     pub(super) traffic: Traffic,
     /// The position of the last log entry in which this node has published; 0 if there is none.
-    pub(super) logged: u64,
+    pub(super) logged_position: u64,
     pub(super) is_stopped: bool,
 }
 
@@ -79,17 +79,17 @@ impl Hub {
             table: Table::new(Limits::of(&config)),
             interest: Interest::new(interest::Limits::of(&config)),
             peer_streams: BTreeMap::new(),
-            arrivals: Arrivals::default(),
-            ways_back: BTreeMap::new(),
-            waiting: BTreeMap::new(),
-            counts: Gather::default(),
-            questions: Gather::default(),
-            attaching: BTreeMap::new(),
+            arrivals: InboundStreams::default(),
+            return_paths: BTreeMap::new(),
+            graft_waiters: BTreeMap::new(),
+            counts: Collector::default(),
+            queries: Collector::default(),
+            pending_attaches: BTreeMap::new(),
             requests: Requests::new(&config),
-            replies: Replies::default(),
+            replies: ReplyRoutes::default(),
             last_number: 0,
             traffic: Traffic::default(),
-            logged: 0,
+            logged_position: 0,
             is_stopped: false,
         };
         let (state, stopped) = (Mutex::new(state), watch::Sender::new(false));
@@ -121,7 +121,7 @@ impl Hub {
         state.table.all().for_each(|listener| listener.queue.close());
         state.peer_streams.values().for_each(PeerStream::finish);
         state.stop_requests();
-        state.waiting.clear();
+        state.graft_waiters.clear();
         drop(state);
         self.stopped.send_replace(true);
     }

@@ -58,7 +58,7 @@ use crate::ids::NodeId;
 use crate::transport::{Inbound, Transport};
 
 /// How long [`PubSub::stop`] waits for the peer streams to send what waits in them.
-const STOP_MAX: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pub/sub on one node. Cheap to clone; when the last clone is dropped, all its subscribers and peer streams end.
 #[derive(Clone, Debug)]
@@ -128,7 +128,7 @@ impl PubSub {
         want_count: bool,
     ) -> Result<impl Future<Output = u64> + Send + use<>, Error> {
         let count = self.hub().publish(kind, channel, payload, want_count)?;
-        Ok(async move { count.only().await.count })
+        Ok(async move { count.wait_one().await.count })
     }
 
     /// Publishes many messages in their order, as [`PubSub::publish`] each of them: cheaper, because peer streams and listeners are woken
@@ -141,20 +141,20 @@ impl PubSub {
         drafts: &[Draft],
         want_count: bool,
     ) -> Vec<Result<impl Future<Output = u64> + Send + use<>, Error>> {
-        let mut all = Vec::with_capacity(drafts.len());
+        let mut results = Vec::with_capacity(drafts.len());
         for run in self.hub().publish_all(drafts, want_count) {
             match run {
                 Ok(run) => {
-                    let places = 0..run.len();
-                    let counts = run.each().map(Arc::new).shared();
-                    all.extend(places.map(|at| {
+                    let indices = 0..run.len();
+                    let counts = run.wait_all().map(Arc::new).shared();
+                    results.extend(indices.map(|at| {
                         Ok(counts.clone().map(move |counts| counts.get(at).copied().unwrap_or(0)))
                     }));
                 }
-                Err(error) => all.push(Err(error)),
+                Err(error) => results.push(Err(error)),
             }
         }
-        all
+        results
     }
 
     /// The same, with one wait for each run of messages to one channel.
@@ -193,9 +193,9 @@ impl PubSub {
         &self,
         channel: &[u8],
         payload: Bytes,
-        time: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, RequestError> {
-        self.hub().request(channel, payload, time).await
+        self.hub().request(channel, payload, timeout).await
     }
 
     /// Responds to requests to `channel`, beside all others who do. When this returns, every later request on a linked
@@ -227,13 +227,13 @@ impl PubSub {
     /// Takes in that this node was out of the cluster for a while. Others may have come, published and left meanwhile, so each
     /// subscriber is told [`Cause::Links`].
     pub fn was_apart(&self) {
-        self.hub().state().tell_of_strangers();
+        self.hub().state().report_unknown_losses();
     }
 
     /// Takes in that the process of a linked peer has ended: requests that it held, and counts that it was asked for, end at
     /// once. Its peer stream stays until it is unlinked, and counts as a new one once it reconnects.
     pub fn died(&self, peer: NodeId) {
-        self.hub().state().died(peer);
+        self.hub().state().mark_dead(peer);
     }
 
     /// Links `peer` and waits until its peer stream to this node is up, so that everything published there from then on arrives
@@ -262,8 +262,8 @@ impl PubSub {
 
     /// The same, but none unless every peer has answered.
     pub(crate) async fn all_names(&self, kind: Kind, pattern: Option<Bytes>) -> Option<Vec<Bytes>> {
-        let (names, is_whole) = self.hub().names(kind, pattern).await;
-        is_whole.then(|| names.into_iter().collect())
+        let (names, is_complete) = self.hub().names(kind, pattern).await;
+        is_complete.then(|| names.into_iter().collect())
     }
 
     /// Gives how many subscribers in the cluster listen to each of `channels` by its name, as [`PubSub::channels`].
@@ -304,8 +304,8 @@ impl PubSub {
     /// Gives up to so many subscribers of this node that do not keep up, or did not: those that lost most first. Cost:
     /// O(subscribers).
     #[must_use]
-    pub fn slowest(&self, most: usize) -> Vec<SlowSubscriber> {
-        self.hub().slowest(most)
+    pub fn slowest(&self, limit: usize) -> Vec<SlowSubscriber> {
+        self.hub().slowest(limit)
     }
 
     /// Gives how many messages this node has had to do with.
@@ -325,10 +325,10 @@ impl PubSub {
             .values_mut()
             .filter_map(PeerStream::take_task)
             .collect();
-        let deadline = Instant::now() + STOP_MAX;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         for task in tasks {
             // A peer stream that takes longer is not waited for.
-            let _late = timeout_at(deadline, task).await;
+            let _timed_out = timeout_at(deadline, task).await;
         }
     }
 

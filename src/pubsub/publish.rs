@@ -11,9 +11,9 @@ use bytes::Bytes;
 use super::hub::{Hub, State};
 use super::peers::wire::{self, Control};
 use super::queries::count::Counts;
-use super::queries::gather::Gathered;
+use super::queries::gather::Aggregate;
 use super::queries::tally::Tally;
-use super::subscribers::deliver::Post;
+use super::subscribers::deliver::MessageRef;
 use super::{Draft, Error, Kind};
 
 /// How many runs may wait for their counts at once; a publisher beyond it gets the count of its own node only.
@@ -32,16 +32,16 @@ impl State {
         kind: Kind,
         channel: &[u8],
         id: u64,
-        run: &[Post<'_>],
+        run: &[MessageRef<'_>],
         reply_to: Option<&Bytes>,
-    ) -> Gathered<Tally> {
-        let Self { interest, peer_streams, traffic, logged, replies, .. } = self;
+    ) -> Aggregate<Tally> {
+        let Self { interest, peer_streams, traffic, logged_position, replies, .. } = self;
         traffic.published += run.len() as u64;
         let caller = if kind == Kind::Sharded { None } else { replies.take(channel) };
         let caller = caller.filter(|peer| run.len() == 1 && peer_streams.contains_key(peer));
         // In the order of the peer streams, and no others are there.
         let mut pruners = interest.pruners(kind, channel);
-        let (mut frames, mut open, mut is_whole) = (None, Vec::new(), true);
+        let (mut frames, mut pending, mut is_complete) = (None, Vec::new(), true);
         for (peer, peer_stream) in peer_streams {
             if let [first, rest @ ..] = pruners
                 && first == peer
@@ -55,19 +55,19 @@ impl State {
                 continue;
             }
             if let Some(reply_to) = reply_to {
-                peer_stream.ask_for_reply(reply_to);
+                peer_stream.send_reply_to(reply_to);
             }
             let messages = run.iter().map(|post| (post.position, &post.payload[..]));
             let frames = frames.get_or_insert_with(|| wire::messages(kind, id, channel, messages));
-            peer_stream.stay_behind(*logged);
+            peer_stream.fence_after(*logged_position);
             let queued = peer_stream.outbox.push_messages(frames);
-            let asked = if id != 0 && peer_stream.is_answering() { queued } else { 0 };
-            if asked > 0 {
-                open.push((*peer, 0..asked));
+            let expected = if id != 0 && peer_stream.is_responsive() { queued } else { 0 };
+            if expected > 0 {
+                pending.push((*peer, 0..expected));
             }
-            is_whole &= asked == run.len();
+            is_complete &= expected == run.len();
         }
-        Gathered { sum: Tally { sums: vec![0; run.len()], open }, is_whole }
+        Aggregate { sum: Tally { sums: vec![0; run.len()], pending }, is_complete }
     }
 }
 
@@ -81,7 +81,7 @@ impl Hub {
         want_count: bool,
     ) -> Result<Counts, Error> {
         self.check(channel, &payload)?;
-        let post = Post { channel, payload: &payload, position: 0 };
+        let post = MessageRef { channel, payload: &payload, position: 0 };
         self.publish_run(kind, channel, &mut [post], want_count, None)
     }
 
@@ -94,10 +94,10 @@ impl Hub {
     ) -> Result<Counts, Error> {
         self.check(channel, &payload)?;
         // No such reply can be published.
-        let is_possible = self.check(&reply, b"").is_ok();
+        let is_valid = self.check(&reply, b"").is_ok();
         let control = Control::ReplyTo { channel: Bytes::copy_from_slice(channel), reply };
-        let reply_to = is_possible.then(|| wire::control(&control));
-        let post = Post { channel, payload: &payload, position: 0 };
+        let reply_to = is_valid.then(|| wire::control(&control));
+        let post = MessageRef { channel, payload: &payload, position: 0 };
         self.publish_run(Kind::Channel, channel, &mut [post], true, reply_to.as_ref())
     }
 
@@ -122,11 +122,11 @@ impl Hub {
                     && self.check(channel, &next.payload).is_ok()
             };
             run.clear();
-            run.push(Post { channel, payload, position: 0 });
+            run.push(MessageRef { channel, payload, position: 0 });
             while run.len() < RUN_MAX
                 && let Some(Draft { payload, .. }) = drafts.next_if(&mut fits)
             {
-                run.push(Post { channel, payload, position: 0 });
+                run.push(MessageRef { channel, payload, position: 0 });
             }
             match self.publish_run(*kind, channel, &mut run, want_count, None) {
                 Ok(run) => counts.push(Ok(run)),
@@ -141,7 +141,7 @@ impl Hub {
         self: &Arc<Self>,
         kind: Kind,
         channel: &[u8],
-        run: &mut [Post<'_>],
+        run: &mut [MessageRef<'_>],
         want_count: bool,
         reply_to: Option<&Bytes>,
     ) -> Result<Counts, Error> {

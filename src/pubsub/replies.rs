@@ -16,13 +16,13 @@ const NAME_MAX: usize = 256;
 
 /// The channels on which a peer awaits a reply, each with that peer. None stands for several.
 #[derive(Debug, Default)]
-pub(super) struct Replies {
+pub(super) struct ReplyRoutes {
     newer: BTreeMap<Bytes, Option<NodeId>>,
     /// Dropped as a whole when `newer` is full.
     older: BTreeMap<Bytes, Option<NodeId>>,
 }
 
-impl Replies {
+impl ReplyRoutes {
     pub(super) fn expect(&mut self, channel: &[u8], peer: NodeId) {
         if channel.len() > NAME_MAX {
             return;
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn a_channel_is_used_once_and_the_oldest_are_forgotten() {
-        let (mut replies, peer) = (Replies::default(), NodeId::from_random(1));
+        let (mut replies, peer) = (ReplyRoutes::default(), NodeId::from_random(1));
         (0..=CHANNELS_MAX).for_each(|number| replies.expect(number.to_string().as_bytes(), peer));
         assert_eq!(replies.take(b"0"), None);
         assert_eq!(replies.take((CHANNELS_MAX / 2).to_string().as_bytes()), Some(peer));

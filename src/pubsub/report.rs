@@ -80,12 +80,13 @@ pub struct SlowSubscriber {
 
 impl Hub {
     /// Gives the subscribers with messages that wait or are lost, those that lost most first.
-    pub(super) fn slowest(&self, most: usize) -> Vec<SlowSubscriber> {
+    pub(super) fn slowest(&self, limit: usize) -> Vec<SlowSubscriber> {
         let state = self.state();
-        let all = state.table.all_named();
-        let named = all
-            .filter_map(|(own, name, count)| Some((Arc::clone(&own.queue), name?.clone(), count)));
-        let named: Vec<_> = named.collect();
+        let entries = state.table.summaries();
+        let queues = entries.filter_map(|(listener, name, count)| {
+            Some((Arc::clone(&listener.queue), name?.clone(), count))
+        });
+        let queues: Vec<_> = queues.collect();
         drop(state);
         let report = |(queue, name, subscriptions): (Arc<Queue>, Bytes, usize)| SlowSubscriber {
             name,
@@ -97,16 +98,17 @@ impl Hub {
             (counters.lost_slow, queued)
         };
         let mut slow: Vec<_> =
-            named.into_iter().map(report).filter(|slow| rank(slow) > (0, 0)).collect();
+            queues.into_iter().map(report).filter(|slow| rank(slow) > (0, 0)).collect();
         slow.sort_by_key(|slow| Reverse(rank(slow)));
-        slow.truncate(most);
+        slow.truncate(limit);
         slow
     }
 
     /// Reports on the subscribers. Their queues are read after the lock is given back.
     pub(super) fn subscribers_report(&self) -> SubscribersReport {
         let state = self.state();
-        let queues: Vec<_> = state.table.all().map(|own| Arc::clone(&own.queue)).collect();
+        let queues: Vec<_> =
+            state.table.all().map(|listener| Arc::clone(&listener.queue)).collect();
         let names = |kind| state.table.name_count(kind) as u64;
         let mut report = SubscribersReport {
             subscribers: queues.len() as u64,
@@ -130,22 +132,22 @@ impl State {
     /// Reports on every peer stream, by peer.
     pub(super) fn report(&self) -> Vec<PeerStreamReport> {
         let report = |(peer, peer_stream): (&NodeId, &super::peers::peer_stream::PeerStream)| {
-            let fill = peer_stream.outbox.fill();
-            let tally = self.interest.tally(*peer);
+            let stats = peer_stream.outbox.stats();
+            let prunes = self.interest.stats(*peer);
             let arrival = self.arrivals.get(*peer);
             PeerStreamReport {
                 peer: *peer,
                 address: peer_stream.address,
                 is_up: peer_stream.is_up,
-                queued: fill.frames,
-                queued_bytes: fill.bytes,
-                dropped: fill.dropped,
-                sent: fill.sent,
-                sent_bytes: fill.sent_bytes,
+                queued: stats.frames,
+                queued_bytes: stats.bytes,
+                dropped: stats.dropped,
+                sent: stats.sent,
+                sent_bytes: stats.sent_bytes,
                 withheld: peer_stream.withheld,
-                prunes_held: tally.held,
-                prunes_made: tally.made,
-                grafts: tally.grafts,
+                prunes_held: prunes.received,
+                prunes_made: prunes.sent,
+                grafts: prunes.grafts,
                 reconnects: peer_stream.streams.saturating_sub(1),
                 received: arrival.map_or(0, |arrival| arrival.received),
                 missed: arrival.map_or(0, |arrival| arrival.missed),

@@ -17,7 +17,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sum_is_that_of_redis() {
+    fn checksum_matches_redis() {
         assert_eq!(crc64(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);
         assert_eq!(crc64(crc64(0, b"1234"), b"56789"), 0xe9c6_d914_c4b8_d9ca);
     }

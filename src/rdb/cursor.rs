@@ -6,34 +6,34 @@ use bytes::Bytes;
 
 /// What makes no sense in a packed string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Damaged;
+pub(super) struct PackError;
 
 /// What is left of a packed string.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
 
 impl<'a> Cursor<'a> {
-    pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], Damaged> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or(Damaged)?;
+    pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], PackError> {
+        let (head, rest) = self.0.split_at_checked(count).ok_or(PackError)?;
         self.0 = rest;
-        Ok(taken)
+        Ok(head)
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Damaged> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or(Damaged)?;
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], PackError> {
+        let (head, rest) = self.0.split_first_chunk().ok_or(PackError)?;
         self.0 = rest;
-        Ok(*taken)
+        Ok(*head)
     }
 
-    pub(super) fn byte(&mut self) -> Result<u8, Damaged> {
+    pub(super) fn byte(&mut self) -> Result<u8, PackError> {
         self.array().map(|[byte]| byte)
     }
 
     /// An integer of up to eight bytes, the lowest first.
-    pub(super) fn integer(&mut self, width: usize) -> Result<i64, Damaged> {
-        let taken = self.take(width)?;
-        let mut bytes = [if taken.last().is_some_and(|high| *high > 0x7f) { 0xff } else { 0 }; 8];
-        bytes.iter_mut().zip(taken).for_each(|(byte, taken)| *byte = *taken);
+    pub(super) fn integer(&mut self, width: usize) -> Result<i64, PackError> {
+        let head = self.take(width)?;
+        let mut bytes = [if head.last().is_some_and(|high| *high > 0x7f) { 0xff } else { 0 }; 8];
+        bytes.iter_mut().zip(head).for_each(|(byte, source)| *byte = *source);
         Ok(i64::from_le_bytes(bytes))
     }
 }

@@ -18,7 +18,7 @@ use super::read::{
 pub(super) const VERSION_MAX: u32 = 14;
 
 /// The first version with a checksum.
-const VERSION_SUMMED: u32 = 5;
+const VERSION_CHECKSUM: u32 = 5;
 
 const MAGIC: &[u8] = b"REDIS";
 
@@ -29,25 +29,27 @@ const MAGIC_VALKEY: &[u8] = b"VALKEY";
 const AUXILIARY: u8 = 250;
 
 /// How many bytes of a key or of a server's version an error shows.
-const SHOWN_MAX: usize = 128;
+const EXCERPT_MAX: usize = 128;
 
 /// Fails for a version that is later than those of Redis 8.8 and Valkey 9.1.
-pub(super) const fn check_version(found: u32) -> Result<(), Error> {
-    match found {
+pub(super) const fn check_version(version: u32) -> Result<(), Error> {
+    match version {
         0..=VERSION_MAX | VERSION_VALKEY => Ok(()),
-        _ if found > VERSION_VALKEY => Err(Error::Version { found, known: VERSION_VALKEY }),
-        _ => Err(Error::Version { found, known: VERSION_MAX }),
+        _ if version > VERSION_VALKEY => {
+            Err(Error::Version { found: version, known: VERSION_VALKEY })
+        }
+        _ => Err(Error::Version { found: version, known: VERSION_MAX }),
     }
 }
 
-fn shown(text: &[u8]) -> String {
-    text.get(..SHOWN_MAX).unwrap_or(text).escape_ascii().to_string()
+fn excerpt(text: &[u8]) -> String {
+    text.get(..EXCERPT_MAX).unwrap_or(text).escape_ascii().to_string()
 }
 
 /// Tells whether a file that begins with these bytes is an RDB file.
 #[must_use]
-pub fn is_file(begin: &[u8]) -> bool {
-    begin.starts_with(MAGIC) || begin.starts_with(MAGIC_VALKEY)
+pub fn is_file(prefix: &[u8]) -> bool {
+    prefix.starts_with(MAGIC) || prefix.starts_with(MAGIC_VALKEY)
 }
 
 /// A key with its value.
@@ -185,9 +187,9 @@ impl<R: Read> FileReader<R> {
     fn auxiliary(&mut self) -> Result<(), Error> {
         let (name, value) = (self.input.text()?, self.input.text()?);
         match &*name {
-            b"valkey-ver" => self.server = Some(format!("Valkey {}", shown(&value))),
+            b"valkey-ver" => self.server = Some(format!("Valkey {}", excerpt(&value))),
             b"redis-ver" if self.server.is_none() => {
-                self.server = Some(format!("Redis {}", shown(&value)));
+                self.server = Some(format!("Redis {}", excerpt(&value)));
             }
             _ => {}
         }
@@ -195,11 +197,11 @@ impl<R: Read> FileReader<R> {
     }
 
     fn entry(&mut self, kind: u8, deadline: Option<u64>) -> Result<Option<FileEntry>, Error> {
-        self.input.begin();
+        self.input.begin_value();
         let key = self.input.text()?;
         let value = value(&mut self.input, kind, self.version).map_err(|error| {
             let Error::Module { name, .. } = error else {
-                self.failed_key = Some(shown(&key));
+                self.failed_key = Some(excerpt(&key));
                 return error;
             };
             Error::Module { key: String::from_utf8_lossy(&key).into_owned(), name }
@@ -210,14 +212,14 @@ impl<R: Read> FileReader<R> {
 
     fn end(&mut self) -> Result<(), Error> {
         self.is_ended = true;
-        if self.version < VERSION_SUMMED {
+        if self.version < VERSION_CHECKSUM {
             return Ok(());
         }
-        let reckoned = self.input.sum();
-        let written = self.input.number()?;
+        let computed = self.input.checksum();
+        let stored = self.input.number()?;
         // Zero says that Redis was told to reckon none.
-        let fits = written == 0 || written == reckoned;
-        if fits { Ok(()) } else { Err(self.input.damaged("a checksum that does not fit")) }
+        let is_valid = stored == 0 || stored == computed;
+        if is_valid { Ok(()) } else { Err(self.input.damaged("a checksum that does not fit")) }
     }
 
     /// Takes the code of the libraries of functions that were passed over so far.

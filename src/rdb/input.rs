@@ -100,18 +100,18 @@ enum Length {
 pub(super) struct Input<R> {
     source: R,
     offset: u64,
-    sum: u64,
+    checksum: u64,
     limits: Limits,
     /// What is left of the limits for the value that is being read.
-    left: Limits,
+    budget: Limits,
 }
 
 /// So much memory is taken at once at most, before any byte has come.
-const AHEAD_MAX: u64 = 64 * 1024;
+const PREALLOC_MAX: u64 = 64 * 1024;
 
 impl<R: Read> Input<R> {
     pub(super) const fn new(source: R, limits: Limits) -> Self {
-        Self { source, offset: 0, sum: 0, limits, left: limits }
+        Self { source, offset: 0, checksum: 0, limits, budget: limits }
     }
 
     pub(super) const fn offset(&self) -> u64 {
@@ -119,33 +119,33 @@ impl<R: Read> Input<R> {
     }
 
     /// The checksum of all bytes so far.
-    pub(super) const fn sum(&self) -> u64 {
-        self.sum
+    pub(super) const fn checksum(&self) -> u64 {
+        self.checksum
     }
 
     /// Begins another value, for which the limits hold anew.
-    pub(super) const fn begin(&mut self) {
-        self.left = self.limits;
+    pub(super) const fn begin_value(&mut self) {
+        self.budget = self.limits;
     }
 
     pub(super) const fn damaged(&self, what: &'static str) -> Error {
         Error::Damaged { offset: self.offset, what }
     }
 
-    fn failed(&self, source: io::Error) -> Error {
+    fn io_error(&self, source: io::Error) -> Error {
         let (offset, is_end) = (self.offset, source.kind() == ErrorKind::UnexpectedEof);
         if is_end { Error::Short { offset } } else { Error::Io { offset, source } }
     }
 
-    fn count(&mut self, bytes: &[u8]) {
+    fn advance(&mut self, bytes: &[u8]) {
         self.offset = self.offset.saturating_add(bytes.len() as u64);
-        self.sum = crc64(self.sum, bytes);
+        self.checksum = crc64(self.checksum, bytes);
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let mut bytes = [0; N];
-        self.source.read_exact(&mut bytes).map_err(|error| self.failed(error))?;
-        self.count(&bytes);
+        self.source.read_exact(&mut bytes).map_err(|error| self.io_error(error))?;
+        self.advance(&bytes);
         Ok(bytes)
     }
 
@@ -158,26 +158,26 @@ impl<R: Read> Input<R> {
     }
 
     /// Takes a place for so many more elements of the value.
-    pub(super) fn elements(&mut self, count: u64) -> Result<(), Error> {
-        let left = self.left.elements.checked_sub(count);
+    pub(super) fn charge_elements(&mut self, count: u64) -> Result<(), Error> {
+        let remaining = self.budget.elements.checked_sub(count);
         let limit = self.limits.elements;
-        self.left.elements = left.ok_or(Error::TooLarge { what: "elements", limit })?;
+        self.budget.elements = remaining.ok_or(Error::TooLarge { what: "elements", limit })?;
         Ok(())
     }
 
-    fn take(&mut self, bytes: u64) -> Result<(), Error> {
-        let left = self.left.bytes.checked_sub(bytes);
-        self.left.bytes =
-            left.ok_or(Error::TooLarge { what: "bytes", limit: self.limits.bytes })?;
+    fn charge_bytes(&mut self, bytes: u64) -> Result<(), Error> {
+        let remaining = self.budget.bytes.checked_sub(bytes);
+        self.budget.bytes =
+            remaining.ok_or(Error::TooLarge { what: "bytes", limit: self.limits.bytes })?;
         Ok(())
     }
 
     fn bytes(&mut self, count: u64) -> Result<Vec<u8>, Error> {
-        let ahead = usize::try_from(count.min(AHEAD_MAX)).unwrap_or_default();
-        let mut bytes = Vec::with_capacity(ahead);
+        let capacity = usize::try_from(count.min(PREALLOC_MAX)).unwrap_or_default();
+        let mut bytes = Vec::with_capacity(capacity);
         let read = self.source.by_ref().take(count).read_to_end(&mut bytes);
-        let read = read.map_err(|error| self.failed(error))?;
-        self.count(&bytes);
+        let read = read.map_err(|error| self.io_error(error))?;
+        self.advance(&bytes);
         if (read as u64) < count {
             return Err(Error::Short { offset: self.offset });
         }
@@ -209,7 +209,7 @@ impl<R: Read> Input<R> {
     pub(super) fn text(&mut self) -> Result<Bytes, Error> {
         let number = match self.any_length()? {
             Length::Count(count) => {
-                self.take(count)?;
+                self.charge_bytes(count)?;
                 return self.bytes(count).map(Bytes::from);
             }
             Length::Special(0) => i8::from_le_bytes(self.array()?).into(),
@@ -223,10 +223,11 @@ impl<R: Read> Input<R> {
 
     fn compressed(&mut self) -> Result<Bytes, Error> {
         const DAMAGED: &str = "a compressed string that cannot be read";
-        let (short, long) = (self.length()?, self.length()?);
-        self.take(long)?;
-        let packed = self.bytes(short)?;
-        let length = Some(long).filter(|long| *long <= short.saturating_mul(lzf::RATIO_MAX));
+        let (packed_len, raw_len) = (self.length()?, self.length()?);
+        self.charge_bytes(raw_len)?;
+        let packed = self.bytes(packed_len)?;
+        let length =
+            Some(raw_len).filter(|raw_len| *raw_len <= packed_len.saturating_mul(lzf::RATIO_MAX));
         let length = length.and_then(|length| usize::try_from(length).ok());
         let text = length.and_then(|length| lzf::decompress(&packed, length));
         text.map(Bytes::from).ok_or_else(|| self.damaged(DAMAGED))

@@ -38,7 +38,7 @@ pub(crate) fn restore_libraries(payload: &[u8], limits: Limits) -> Result<Vec<By
         if kind != LIBRARY {
             return Err(Error::Unknown { offset: input.offset(), kind });
         }
-        input.elements(1)?;
+        input.charge_elements(1)?;
         codes.push(input.text()?);
     }
     Ok(codes)
@@ -59,15 +59,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn payloads_come_back_within_the_limits_and_damage_is_found(
+        fn payloads_round_trip_within_limits_and_corruption_is_detected(
             codes in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 0..6),
-            place in any::<prop::sample::Index>(),
+            index in any::<prop::sample::Index>(),
         ) {
             let mut payload = dump_libraries(codes.iter().map(Vec::as_slice));
             let fits = codes.len() <= 4 && codes.concat().len() <= 100;
             let expected = fits.then(|| codes.into_iter().map(Bytes::from).collect::<Vec<_>>());
             prop_assert_eq!(restore_libraries(&payload, LIMITS).ok(), expected);
-            *place.get_mut(&mut payload) ^= 1;
+            *index.get_mut(&mut payload) ^= 1;
             prop_assert!(restore_libraries(&payload, LIMITS).is_err());
         }
 

@@ -10,13 +10,13 @@
 
 use bytes::Bytes;
 
-use super::cursor::{Cursor, Damaged, number};
+use super::cursor::{Cursor, PackError, number};
 
 /// How long what stands before the elements is.
-pub(super) const HEAD: usize = 6;
+pub(super) const HEADER_LEN: usize = 6;
 
 /// Reads the next element.
-pub(super) fn element(cursor: &mut Cursor<'_>) -> Result<Bytes, Damaged> {
+pub(super) fn element(cursor: &mut Cursor<'_>) -> Result<Bytes, PackError> {
     let before = cursor.0.len();
     let first = cursor.byte()?;
     let low = |bits: u8| usize::from(first & ((1 << bits) - 1));
@@ -34,21 +34,21 @@ pub(super) fn element(cursor: &mut Cursor<'_>) -> Result<Bytes, Damaged> {
         }
         0xf0 => {
             let length = u32::from_le_bytes(cursor.array()?);
-            text(cursor, usize::try_from(length).map_err(|_| Damaged)?)?
+            text(cursor, usize::try_from(length).map_err(|_| PackError)?)?
         }
         0xf1 => number(cursor.integer(2)?),
         0xf2 => number(cursor.integer(3)?),
         0xf3 => number(cursor.integer(4)?),
         0xf4 => number(cursor.integer(8)?),
-        0xf5..=0xff => return Err(Damaged),
+        0xf5..=0xff => return Err(PackError),
     };
-    let length = before.checked_sub(cursor.0.len()).ok_or(Damaged)?;
-    cursor.take(width_of_back(length))?;
+    let length = before.checked_sub(cursor.0.len()).ok_or(PackError)?;
+    cursor.take(backlen_size(length))?;
     Ok(element)
 }
 
 /// How many bytes tell the length of an element from behind.
-const fn width_of_back(length: usize) -> usize {
+const fn backlen_size(length: usize) -> usize {
     match length {
         0..=127 => 1,
         128..16_383 => 2,
@@ -67,14 +67,14 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new() -> Self {
-        Self { bytes: vec![0; HEAD], elements: 0 }
+        Self { bytes: vec![0; HEADER_LEN], elements: 0 }
     }
 
     fn end_element(&mut self, start: usize) {
         let length = self.bytes.len().saturating_sub(start);
-        for byte in (0..width_of_back(length)).rev() {
+        for byte in (0..backlen_size(length)).rev() {
             let [low, ..] = (length as u64 >> (7 * byte)).to_le_bytes();
-            let is_first = byte + 1 == width_of_back(length);
+            let is_first = byte + 1 == backlen_size(length);
             self.bytes.push(if is_first { low & 0x7f } else { low | 0x80 });
         }
         self.elements = self.elements.saturating_add(1);
@@ -114,7 +114,7 @@ impl Writer {
         // The highest number means that they have to be counted.
         let elements = u16::try_from(self.elements).unwrap_or(u16::MAX).to_le_bytes();
         let head = length.into_iter().chain(elements);
-        self.bytes.iter_mut().zip(head).for_each(|(place, byte)| *place = byte);
+        self.bytes.iter_mut().zip(head).for_each(|(slot, byte)| *slot = byte);
         self.bytes
     }
 }

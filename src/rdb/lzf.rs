@@ -20,16 +20,16 @@ pub(super) fn decompress(input: &[u8], length: usize) -> Option<Vec<u8>> {
             }
             continue;
         }
-        let more = if high == 7 { usize::from(input.next()?) } else { 0 };
-        let count = high + more + 2;
-        let back = (low << 8) + usize::from(input.next()?) + 1;
-        let start = output.len().checked_sub(back)?;
+        let extra = if high == 7 { usize::from(input.next()?) } else { 0 };
+        let count = high + extra + 2;
+        let distance = (low << 8) + usize::from(input.next()?) + 1;
+        let start = output.len().checked_sub(distance)?;
         if output.len() + count > length {
             return None;
         }
         // What is copied may be made by this very copy.
-        for place in start..start + count {
-            output.push(*output.get(place)?);
+        for index in start..start + count {
+            output.push(*output.get(index)?);
         }
     }
     (output.len() == length).then_some(output)
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_compressed_comes_back_and_nothing_else() {
+    fn decompresses_valid_input_and_rejects_invalid() {
         // One literal, then ten bytes copied from one byte back.
         let input = [0, b'a', 0xe0, 1, 0];
         assert_eq!(decompress(&input, 11), Some(vec![b'a'; 11]));

@@ -7,7 +7,7 @@ use super::input::{Error, Input, Limits};
 use super::{Value, file, read};
 
 /// How long what stands behind the value is.
-const FOOT: usize = 10;
+const FOOTER_LEN: usize = 10;
 
 /// Reads a value as `DUMP` gives it.
 ///
@@ -15,14 +15,14 @@ const FOOT: usize = 10;
 /// [`Error::Version`] for a payload of a later version, and with version 0 for a damaged one or what is no payload;
 /// others when the value cannot be read, is larger than the limits, or has no elements.
 pub fn restore(payload: &[u8], limits: Limits) -> Result<Value, Error> {
-    let (value, found) = unseal(payload)?;
+    let (value, version) = unseal(payload)?;
     let mut input = Input::new(value, limits);
     let mut kind = input.byte()?;
-    if kind == read::KEY_METADATA && found != read::VERSION_VALKEY {
+    if kind == read::KEY_METADATA && version != read::VERSION_VALKEY {
         read::skip_key_metadata(&mut input)?;
         kind = input.byte()?;
     }
-    let restored = read::value(&mut input, kind, found)?;
+    let restored = read::value(&mut input, kind, version)?;
     if restored.is_empty() {
         return Err(input.damaged("a collection without elements"));
     }
@@ -35,13 +35,15 @@ pub fn restore(payload: &[u8], limits: Limits) -> Result<Value, Error> {
 /// Checks the end of a payload. Gives what stands before it, and the version.
 pub(super) fn unseal(payload: &[u8]) -> Result<(&[u8], u32), Error> {
     let damaged = Error::Version { found: 0, known: file::VERSION_MAX };
-    let Some((value, foot)) = payload.split_last_chunk::<FOOT>() else { return Err(damaged) };
-    let [low, high, sum @ ..] = *foot;
-    let summed = payload.get(..value.len().saturating_add(2)).unwrap_or_default();
-    if crc64(0, summed) != u64::from_le_bytes(sum) {
+    let Some((value, footer)) = payload.split_last_chunk::<FOOTER_LEN>() else {
+        return Err(damaged);
+    };
+    let [low, high, sum @ ..] = *footer;
+    let checksummed = payload.get(..value.len().saturating_add(2)).unwrap_or_default();
+    if crc64(0, checksummed) != u64::from_le_bytes(sum) {
         return Err(damaged);
     }
-    let found = u16::from_le_bytes([low, high]).into();
-    file::check_version(found)?;
-    Ok((value, found))
+    let version = u16::from_le_bytes([low, high]).into();
+    file::check_version(version)?;
+    Ok((value, version))
 }

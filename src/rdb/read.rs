@@ -7,7 +7,7 @@ use std::io::Read;
 use bytes::Bytes;
 
 use super::input::{Error, Input};
-use super::packed::{Form, unpack, unpack_into};
+use super::packed::{Packing, unpack, unpack_into};
 use super::{Field, Value, stream, valkey};
 
 /// The version of the format that Valkey 9 writes.
@@ -33,18 +33,18 @@ pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8, version: u32) -> Re
         3 => Value::Sorted(members(input, Score::Text)?),
         4 => Value::Hash(fields(input, false)?),
         5 => Value::Sorted(members(input, Score::Binary)?),
-        6 | 7 => return Err(module(input)),
-        9 => Value::Hash(paired(input, Form::Zipmap)?),
-        10 => Value::List(unpack(input, Form::Ziplist)?),
-        11 => Value::Set(unpack(input, Form::Intset)?),
-        12 => Value::Sorted(scored(input, Form::Ziplist)?),
-        13 => Value::Hash(paired(input, Form::Ziplist)?),
-        14 => Value::List(nodes(input, false)?),
+        6 | 7 => return Err(module_error(input)),
+        9 => Value::Hash(packed_fields(input, Packing::Zipmap)?),
+        10 => Value::List(unpack(input, Packing::Ziplist)?),
+        11 => Value::Set(unpack(input, Packing::Intset)?),
+        12 => Value::Sorted(packed_members(input, Packing::Ziplist)?),
+        13 => Value::Hash(packed_fields(input, Packing::Ziplist)?),
+        14 => Value::List(quicklist(input, false)?),
         15 | 19 | 21 | 26 | 27 => Value::Stream(Box::new(stream::read(input, kind)?)),
-        16 => Value::Hash(paired(input, Form::Listpack)?),
-        17 => Value::Sorted(scored(input, Form::Listpack)?),
-        18 => Value::List(nodes(input, true)?),
-        20 => Value::Set(unpack(input, Form::Listpack)?),
+        16 => Value::Hash(packed_fields(input, Packing::Listpack)?),
+        17 => Value::Sorted(packed_members(input, Packing::Listpack)?),
+        18 => Value::List(quicklist(input, true)?),
+        20 => Value::Set(unpack(input, Packing::Listpack)?),
         22 if version == VERSION_VALKEY => Value::Hash(fields(input, true)?),
         22 => Value::Hash(expiring_fields(input, None)?),
         23 => Value::Hash(packed_expiring(input)?),
@@ -63,7 +63,7 @@ pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8, version: u32) -> Re
 fn texts<R: Read>(input: &mut Input<R>) -> Result<Vec<Bytes>, Error> {
     let mut texts = Vec::new();
     for _ in 0..input.length()? {
-        input.elements(1)?;
+        input.charge_elements(1)?;
         texts.push(input.text()?);
     }
     Ok(texts)
@@ -72,18 +72,18 @@ fn texts<R: Read>(input: &mut Input<R>) -> Result<Vec<Bytes>, Error> {
 fn members<R: Read>(input: &mut Input<R>, form: Score) -> Result<Vec<(Bytes, f64)>, Error> {
     let mut members = Vec::new();
     for _ in 0..input.length()? {
-        input.elements(1)?;
+        input.charge_elements(1)?;
         let member = input.text()?;
         let score = match form {
             Score::Binary => f64::from_le_bytes(input.array()?),
             Score::Text => text_score(input)?,
         };
-        members.push((member, number(input, score)?));
+        members.push((member, check_score(input, score)?));
     }
     Ok(members)
 }
 
-fn number<R>(input: &Input<R>, score: f64) -> Result<f64, Error>
+fn check_score<R>(input: &Input<R>, score: f64) -> Result<f64, Error>
 where
     R: Read,
 {
@@ -111,7 +111,7 @@ fn parse<R: Read, T: std::str::FromStr>(input: &Input<R>, text: &[u8]) -> Result
 fn fields<R: Read>(input: &mut Input<R>, has_deadlines: bool) -> Result<Vec<Field>, Error> {
     let mut fields = Vec::new();
     for _ in 0..input.length()? {
-        input.elements(2)?;
+        input.charge_elements(2)?;
         let (name, value) = (input.text()?, input.text()?);
         let deadline = has_deadlines.then(|| input.number()).transpose()?;
         fields.push(Field { name, value, deadline: deadline.filter(|at| *at != u64::MAX) });
@@ -123,11 +123,11 @@ fn fields<R: Read>(input: &mut Input<R>, has_deadlines: bool) -> Result<Vec<Fiel
 fn expiring_fields<R: Read>(input: &mut Input<R>, first: Option<u64>) -> Result<Vec<Field>, Error> {
     let mut fields = Vec::new();
     for _ in 0..input.length()? {
-        input.elements(2)?;
-        let after = Some(input.length()?).filter(|after| *after > 0);
-        let deadline = after.map(|after| match first {
-            Some(first) => first.saturating_add(after).saturating_sub(1),
-            None => after,
+        input.charge_elements(2)?;
+        let encoded = Some(input.length()?).filter(|encoded| *encoded > 0);
+        let deadline = encoded.map(|encoded| match first {
+            Some(first) => first.saturating_add(encoded).saturating_sub(1),
+            None => encoded,
         });
         let (name, value) = (input.text()?, input.text()?);
         fields.push(Field { name, value, deadline });
@@ -135,11 +135,11 @@ fn expiring_fields<R: Read>(input: &mut Input<R>, first: Option<u64>) -> Result<
     Ok(fields)
 }
 
-const ODD: &str = "a packed collection with a part of an element";
+const INCOMPLETE: &str = "a packed collection with a part of an element";
 
-fn paired<R: Read>(input: &mut Input<R>, form: Form) -> Result<Vec<Field>, Error> {
+fn packed_fields<R: Read>(input: &mut Input<R>, form: Packing) -> Result<Vec<Field>, Error> {
     let elements = unpack(input, form)?;
-    let (pairs, []) = elements.as_chunks::<2>() else { return Err(input.damaged(ODD)) };
+    let (pairs, []) = elements.as_chunks::<2>() else { return Err(input.damaged(INCOMPLETE)) };
     let field = |[name, value]: &[Bytes; 2]| Field {
         name: name.clone(),
         value: value.clone(),
@@ -148,17 +148,21 @@ fn paired<R: Read>(input: &mut Input<R>, form: Form) -> Result<Vec<Field>, Error
     Ok(pairs.iter().map(field).collect())
 }
 
-fn scored<R: Read>(input: &mut Input<R>, form: Form) -> Result<Vec<(Bytes, f64)>, Error> {
+fn packed_members<R: Read>(
+    input: &mut Input<R>,
+    form: Packing,
+) -> Result<Vec<(Bytes, f64)>, Error> {
     let elements = unpack(input, form)?;
-    let (pairs, []) = elements.as_chunks::<2>() else { return Err(input.damaged(ODD)) };
-    let member =
-        |[member, score]: &[Bytes; 2]| Ok((member.clone(), number(input, parse(input, score)?)?));
+    let (pairs, []) = elements.as_chunks::<2>() else { return Err(input.damaged(INCOMPLETE)) };
+    let member = |[member, score]: &[Bytes; 2]| {
+        Ok((member.clone(), check_score(input, parse(input, score)?)?))
+    };
     pairs.iter().map(member).collect()
 }
 
 fn packed_expiring<R: Read>(input: &mut Input<R>) -> Result<Vec<Field>, Error> {
-    let elements = unpack(input, Form::Listpack)?;
-    let (triples, []) = elements.as_chunks::<3>() else { return Err(input.damaged(ODD)) };
+    let elements = unpack(input, Packing::Listpack)?;
+    let (triples, []) = elements.as_chunks::<3>() else { return Err(input.damaged(INCOMPLETE)) };
     let field = |[name, value, at]: &[Bytes; 3]| {
         let deadline = Some(parse(input, at)?).filter(|at| *at > 0);
         Ok(Field { name: name.clone(), value: value.clone(), deadline })
@@ -167,16 +171,16 @@ fn packed_expiring<R: Read>(input: &mut Input<R>) -> Result<Vec<Field>, Error> {
 }
 
 /// The packed parts of a long list. Since Redis 7, a large element stands alone and is not packed.
-fn nodes<R: Read>(input: &mut Input<R>, is_marked: bool) -> Result<Vec<Bytes>, Error> {
+fn quicklist<R: Read>(input: &mut Input<R>, is_tagged: bool) -> Result<Vec<Bytes>, Error> {
     let mut elements = Vec::new();
     for _ in 0..input.length()? {
-        let container = if is_marked { Some(input.length()?) } else { None };
+        let container = if is_tagged { Some(input.length()?) } else { None };
         let text = input.text()?;
         match container {
-            None => unpack_into(input, &text, Form::Ziplist, &mut elements)?,
-            Some(2) => unpack_into(input, &text, Form::Listpack, &mut elements)?,
+            None => unpack_into(input, &text, Packing::Ziplist, &mut elements)?,
+            Some(2) => unpack_into(input, &text, Packing::Listpack, &mut elements)?,
             Some(1) => {
-                input.elements(1)?;
+                input.charge_elements(1)?;
                 elements.push(text);
             }
             Some(_) => return Err(input.damaged("a part of a list in an unknown form")),
@@ -186,7 +190,7 @@ fn nodes<R: Read>(input: &mut Input<R>, is_marked: bool) -> Result<Vec<Bytes>, E
 }
 
 /// Names the module whose value comes next.
-fn module<R: Read>(input: &mut Input<R>) -> Error {
+fn module_error<R: Read>(input: &mut Input<R>) -> Error {
     match input.length() {
         Ok(id) => Error::Module { key: String::new(), name: module_name(id) },
         Err(error) => error,
@@ -197,8 +201,8 @@ fn module<R: Read>(input: &mut Input<R>) -> Error {
 pub(super) fn module_name(id: u64) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let letter =
-        |place: u32| LETTERS[usize::from((id >> (10 + 6 * place)).to_le_bytes()[0] & 0x3f)];
-    (0..9).rev().map(|place| char::from(letter(place))).collect()
+        |index: u32| LETTERS[usize::from((id >> (10 + 6 * index)).to_le_bytes()[0] & 0x3f)];
+    (0..9).rev().map(|index| char::from(letter(index))).collect()
 }
 
 /// The opcode with which Redis 8.6 and later begin what modules have attached to the next key.

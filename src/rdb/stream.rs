@@ -9,7 +9,7 @@ use std::io::Read;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::cursor::{Cursor, Damaged};
+use super::cursor::{Cursor, PackError};
 use super::input::{Error, Input};
 use super::listpack;
 use super::write::{put_count, put_text};
@@ -96,15 +96,15 @@ const ENTRIES_MAX: usize = 100;
 const BYTES_MAX: usize = 4096;
 
 /// What stands for a number that is not known, or a time that never was.
-const NEVER: u64 = u64::MAX;
+const UNSET: u64 = u64::MAX;
 
-fn known(number: u64) -> Option<u64> {
-    Some(number).filter(|number| *number != NEVER)
+fn unless_unset(number: u64) -> Option<u64> {
+    Some(number).filter(|number| *number != UNSET)
 }
 
 fn raw_id(bytes: [u8; 16]) -> StreamId {
-    let both = u128::from_be_bytes(bytes);
-    let [millis, sequence] = [both >> 64, both & u128::from(u64::MAX)]
+    let bits = u128::from_be_bytes(bytes);
+    let [millis, sequence] = [bits >> 64, bits & u128::from(u64::MAX)]
         .map(|half| u64::try_from(half).unwrap_or(u64::MAX));
     StreamId { millis, sequence }
 }
@@ -129,7 +129,7 @@ pub(super) fn read<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream, Er
         let packed = input.text()?;
         let mut node = Node::open(&packed, raw_id(base)).map_err(|_| input.damaged(DAMAGED))?;
         while let Some(entry) = node.next().map_err(|_| input.damaged(DAMAGED))? {
-            input.elements(1 + 2 * entry.fields.len() as u64)?;
+            input.charge_elements(1 + 2 * entry.fields.len() as u64)?;
             if stream.entries.last().is_some_and(|last| last.id >= entry.id) {
                 return Err(input.damaged("entries of a stream out of order"));
             }
@@ -144,7 +144,7 @@ pub(super) fn read<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream, Er
         (stream.deleted_max, stream.added) = (id(input)?, input.length()?);
     }
     for _ in 0..input.length()? {
-        input.elements(1)?;
+        input.charge_elements(1)?;
         let group = group(input, kind)?;
         stream.groups.push(group);
     }
@@ -169,54 +169,54 @@ fn skip_producers<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
 
 /// Reads the entries that `XNACK` of Redis 8.8 has released. They have no consumer there, and `XPENDING` shows an empty name. Here
 /// the consumer with that name gets them. Their time of delivery is 0, so that any consumer can claim them at once.
-fn released<R: Read>(
+fn read_released<R: Read>(
     input: &mut Input<R>,
-    all: &mut BTreeMap<StreamId, Pending>,
+    unassigned: &mut BTreeMap<StreamId, Pending>,
     consumers: &mut Vec<Consumer>,
 ) -> Result<(), Error> {
     let mut pending = Vec::new();
     for _ in 0..input.length()? {
-        let taken = all.remove(&raw_id(input.array()?));
-        pending.push(taken.ok_or_else(|| input.damaged("a released entry that is not pending"))?);
+        let entry = unassigned.remove(&raw_id(input.array()?));
+        pending.push(entry.ok_or_else(|| input.damaged("a released entry that is not pending"))?);
     }
     if pending.is_empty() {
         return Ok(());
     }
-    let known = consumers.iter().position(|consumer| consumer.name.is_empty());
+    let existing = consumers.iter().position(|consumer| consumer.name.is_empty());
     let new = || Consumer { name: Bytes::new(), seen: 0, active: None, pending: Vec::new() };
-    let mut nobody = known.map_or_else(new, |place| consumers.remove(place));
-    nobody.pending.append(&mut pending);
-    nobody.pending.sort_by_key(|pending| pending.id);
-    consumers.insert(0, nobody);
+    let mut unnamed = existing.map_or_else(new, |index| consumers.remove(index));
+    unnamed.pending.append(&mut pending);
+    unnamed.pending.sort_by_key(|pending| pending.id);
+    consumers.insert(0, unnamed);
     Ok(())
 }
 
 fn group<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Group, Error> {
     let (name, last) = (input.text()?, id(input)?);
-    let read = if kind >= 19 { known(input.length()?) } else { None };
-    let mut all = BTreeMap::new();
+    let read = if kind >= 19 { unless_unset(input.length()?) } else { None };
+    let mut unassigned = BTreeMap::new();
     for _ in 0..input.length()? {
-        input.elements(1)?;
+        input.charge_elements(1)?;
         let (id, at) = (raw_id(input.array()?), input.number()?);
-        all.insert(id, Pending { id, at, deliveries: input.length()? });
+        unassigned.insert(id, Pending { id, at, deliveries: input.length()? });
     }
     let mut consumers = Vec::new();
     for _ in 0..input.length()? {
-        input.elements(1)?;
+        input.charge_elements(1)?;
         let (name, seen) = (input.text()?, input.number()?);
-        let active = if kind >= 21 { known(input.number()?) } else { Some(seen) };
+        let active = if kind >= 21 { unless_unset(input.number()?) } else { Some(seen) };
         let mut pending = Vec::new();
         for _ in 0..input.length()? {
-            let taken = all.remove(&raw_id(input.array()?));
+            let entry = unassigned.remove(&raw_id(input.array()?));
             let unknown = "a consumer with an entry that its group does not have";
-            pending.push(taken.ok_or_else(|| input.damaged(unknown))?);
+            pending.push(entry.ok_or_else(|| input.damaged(unknown))?);
         }
         consumers.push(Consumer { name, seen, active, pending });
     }
     if kind >= 27 {
-        released(input, &mut all, &mut consumers)?;
+        read_released(input, &mut unassigned, &mut consumers)?;
     }
-    if !all.is_empty() {
+    if !unassigned.is_empty() {
         return Err(input.damaged("an entry that was delivered to no consumer"));
     }
     Ok(Group { name, last, read, consumers })
@@ -229,15 +229,15 @@ struct Node<'a> {
     fields: Vec<Bytes>,
 }
 
-fn integer(cursor: &mut Cursor<'_>) -> Result<i64, Damaged> {
+fn integer(cursor: &mut Cursor<'_>) -> Result<i64, PackError> {
     let text = listpack::element(cursor)?;
-    std::str::from_utf8(&text).ok().and_then(|text| text.parse().ok()).ok_or(Damaged)
+    std::str::from_utf8(&text).ok().and_then(|text| text.parse().ok()).ok_or(PackError)
 }
 
 impl<'a> Node<'a> {
-    fn open(packed: &'a [u8], base: StreamId) -> Result<Self, Damaged> {
+    fn open(packed: &'a [u8], base: StreamId) -> Result<Self, PackError> {
         let mut cursor = Cursor(packed);
-        cursor.take(listpack::HEAD)?;
+        cursor.take(listpack::HEADER_LEN)?;
         let (_count, _deleted) = (integer(&mut cursor)?, integer(&mut cursor)?);
         let fields = 0..integer(&mut cursor)?;
         let fields = fields.map(|_| listpack::element(&mut cursor)).collect::<Result<_, _>>()?;
@@ -246,7 +246,7 @@ impl<'a> Node<'a> {
     }
 
     /// The next entry that is not deleted.
-    fn next(&mut self) -> Result<Option<StreamEntry>, Damaged> {
+    fn next(&mut self) -> Result<Option<StreamEntry>, PackError> {
         while self.cursor.0 != [0xff] {
             let cursor = &mut self.cursor;
             let (flags, millis, sequence) = (integer(cursor)?, integer(cursor)?, integer(cursor)?);
@@ -305,9 +305,9 @@ impl Stream {
                 size = parts.fold(size, usize::saturating_add);
                 size <= BYTES_MAX
             });
-            let (node, behind) = rest.split_at(fits.count().max(1));
+            let (node, tail) = rest.split_at(fits.count().max(1));
             nodes.push((first.id, pack(first, node)));
-            rest = behind;
+            rest = tail;
         }
         nodes
     }
@@ -326,21 +326,21 @@ fn pack(first: &StreamEntry, entries: &[StreamEntry]) -> Vec<u8> {
     out.number(0);
     for entry in entries {
         let names = entry.fields.iter().map(|(name, _)| name);
-        let is_same = names.eq(first.fields.iter().map(|(name, _)| name));
-        out.number(if is_same { SAME_FIELDS } else { 0 });
+        let same_fields = names.eq(first.fields.iter().map(|(name, _)| name));
+        out.number(if same_fields { SAME_FIELDS } else { 0 });
         out.number(entry.id.millis.wrapping_sub(first.id.millis).cast_signed());
         out.number(entry.id.sequence.wrapping_sub(first.id.sequence).cast_signed());
-        if !is_same {
+        if !same_fields {
             out.number(count(entry.fields.len()));
         }
         for (name, value) in &entry.fields {
-            if !is_same {
+            if !same_fields {
                 out.text(name);
             }
             out.text(value);
         }
         // How many elements to go back from here to the entry's beginning.
-        let parts = if is_same { entry.fields.len() + 3 } else { 2 * entry.fields.len() + 4 };
+        let parts = if same_fields { entry.fields.len() + 3 } else { 2 * entry.fields.len() + 4 };
         out.number(count(parts));
     }
     out.end()
@@ -349,7 +349,7 @@ fn pack(first: &StreamEntry, entries: &[StreamEntry]) -> Vec<u8> {
 impl Group {
     fn put(&self, out: &mut Vec<u8>) {
         put_text(out, &self.name);
-        for number in [self.last.millis, self.last.sequence, self.read.unwrap_or(NEVER)] {
+        for number in [self.last.millis, self.last.sequence, self.read.unwrap_or(UNSET)] {
             put_count(out, number);
         }
         let mut all: Vec<_> = self.consumers.iter().flat_map(|one| &one.pending).collect();

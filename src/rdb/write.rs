@@ -97,14 +97,14 @@ pub fn end_payload(payload: &mut Vec<u8>) {
 /// Appends a version and the checksum.
 pub(crate) fn seal_payload(payload: &mut Vec<u8>, version: u16) {
     payload.extend(version.to_le_bytes());
-    let sum = crc64(0, payload);
-    payload.extend(sum.to_le_bytes());
+    let checksum = crc64(0, payload);
+    payload.extend(checksum.to_le_bytes());
 }
 
 /// Makes the bytes of a file, piece by piece.
 #[derive(Debug, Default)]
 pub struct FileWriter {
-    sum: u64,
+    checksum: u64,
 }
 
 impl FileWriter {
@@ -137,7 +137,7 @@ impl FileWriter {
 
     /// Takes the next bytes of the file into account.
     pub fn add(&mut self, piece: &[u8]) {
-        self.sum = crc64(self.sum, piece);
+        self.checksum = crc64(self.checksum, piece);
     }
 
     /// Tells whether a piece has the form that [`FileWriter::end`] gives.
@@ -150,7 +150,7 @@ impl FileWriter {
     pub fn end(mut self) -> Vec<u8> {
         let mut out = vec![255];
         self.add(&out);
-        out.extend(self.sum.to_le_bytes());
+        out.extend(self.checksum.to_le_bytes());
         out
     }
 }

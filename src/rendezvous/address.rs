@@ -15,14 +15,14 @@ use super::Error;
 use crate::membership::resolve;
 
 /// How many ports are tried.
-const PORTS_MAX: u16 = 256;
+const PORT_ATTEMPTS: u16 = 256;
 /// How often the seeds are looked up while none has an address, and after how long that is logged first and again.
-const LOOK: Duration = Duration::from_millis(500);
-const TOLD_AFTER: Duration = Duration::from_secs(5);
-const TOLD_AGAIN: Duration = Duration::from_secs(60);
+const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
+const FIRST_WARNING_DELAY: Duration = Duration::from_secs(5);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The address that the system would send from to reach `to`.
-fn source(to: SocketAddr) -> io::Result<IpAddr> {
+fn source_ip(to: SocketAddr) -> io::Result<IpAddr> {
     if to.ip().is_loopback() {
         return Ok(to.ip());
     }
@@ -37,50 +37,50 @@ fn source(to: SocketAddr) -> io::Result<IpAddr> {
 pub(super) fn choose(seeds: &[SocketAddr]) -> Result<SocketAddr, String> {
     let mut failure = "no seed has an address".to_owned();
     let mut route = |seed: &SocketAddr| {
-        let own =
-            source(*seed).map_err(|error| failure = format!("no route to seed {seed}: {error}"));
-        Some((own.ok()?, *seed))
+        let local =
+            source_ip(*seed).map_err(|error| failure = format!("no route to seed {seed}: {error}"));
+        Some((local.ok()?, *seed))
     };
     let routes: Vec<_> = seeds.iter().filter_map(&mut route).collect();
     // Some systems give a loopback address for their own host name.
     let best = routes
         .into_iter()
-        .min_by_key(|(own, seed)| (own.is_loopback(), own.is_ipv6(), *own != seed.ip()));
-    best.map(|(own, seed)| SocketAddr::new(own, seed.port())).ok_or(failure)
+        .min_by_key(|(local, seed)| (local.is_loopback(), local.is_ipv6(), *local != seed.ip()));
+    best.map(|(local, seed)| SocketAddr::new(local, seed.port())).ok_or(failure)
 }
 
 /// Waits until a seed has an address and a route, and gives what [`choose`] gives. A new name may take a while to resolve.
 pub(super) async fn find(seeds: &[String]) -> SocketAddr {
-    let mut told_at = Instant::now() + TOLD_AFTER;
+    let mut next_warning = Instant::now() + FIRST_WARNING_DELAY;
     loop {
         let (mut addresses, mut failures) = (Vec::new(), Vec::new());
-        for (seed, found) in
+        for (seed, resolved) in
             seeds.iter().zip(join_all(seeds.iter().map(|it| resolve(it, None))).await)
         {
-            match found {
-                Ok(found) => addresses.extend(found),
+            match resolved {
+                Ok(resolved) => addresses.extend(resolved),
                 Err(why) => failures.push(format!("seed {seed} cannot be resolved: {why}")),
             }
         }
         match choose(&addresses) {
-            Ok(own) => return own,
+            Ok(local) => return local,
             Err(why) if !addresses.is_empty() => failures.push(why),
             Err(_) => {}
         }
-        if Instant::now() >= told_at {
-            told_at = Instant::now() + TOLD_AGAIN;
+        if Instant::now() >= next_warning {
+            next_warning = Instant::now() + WARNING_INTERVAL;
             tracing::warn!(
                 "this node cannot find its own address, and waits: {}",
                 failures.join("; ")
             );
         }
-        sleep(LOOK).await;
+        sleep(RESOLVE_INTERVAL).await;
     }
 }
 
 /// Binds the first free port from that of `first` upwards.
 pub(super) fn bind(first: SocketAddr) -> Result<(UdpSocket, SocketAddr), Error> {
-    let last = first.port().saturating_add(PORTS_MAX - 1);
+    let last = first.port().saturating_add(PORT_ATTEMPTS - 1);
     for port in first.port()..=last {
         let address = SocketAddr::new(first.ip(), port);
         match UdpSocket::bind(address).and_then(|socket| Ok((socket.local_addr()?, socket))) {
@@ -93,7 +93,7 @@ pub(super) fn bind(first: SocketAddr) -> Result<(UdpSocket, SocketAddr), Error> 
             }
         }
     }
-    Err(Error::Address(format!("all {PORTS_MAX} UDP ports from {first} to {last} are taken")))
+    Err(Error::Address(format!("all {PORT_ATTEMPTS} UDP ports from {first} to {last} are taken")))
 }
 
 #[cfg(test)]

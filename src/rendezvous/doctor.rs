@@ -16,12 +16,12 @@ use crate::ids::NodeId;
 use crate::membership::resolve;
 use crate::node::config::Url;
 use crate::node::{Config, random};
-use crate::transport::{self, Identity, Parts, Peer, Reached, Socket, Terms, Transport};
+use crate::transport::{self, Capabilities, Identity, LinkInfo, Parts, Peer, Socket, Transport};
 
 /// How long a seed may take to dial back and answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the size of packets is probed.
-const SIZING: Duration = Duration::from_secs(1);
+const MTU_DISCOVERY_WAIT: Duration = Duration::from_secs(1);
 /// The longest round trip between voters that the defaults are tested with.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
 
@@ -58,58 +58,65 @@ const fn finding(verdict: Verdict, text: String) -> Finding {
 /// # Errors
 /// When no port can be had for the check.
 pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
-    let (mut all, mut addresses) = (Vec::new(), Vec::new());
-    for (seed, found) in
+    let (mut findings, mut addresses) = (Vec::new(), Vec::new());
+    for (seed, resolved) in
         url.seeds.iter().zip(join_all(url.seeds.iter().map(|it| resolve(it, None))).await)
     {
-        match found {
-            Ok(found) if seed.parse::<SocketAddr>().is_ok() => addresses.extend(found),
-            Ok(found) => {
+        match resolved {
+            Ok(resolved) if seed.parse::<SocketAddr>().is_ok() => addresses.extend(resolved),
+            Ok(resolved) => {
                 let list =
-                    found.iter().map(|it| it.ip().to_string()).collect::<Vec<_>>().join(", ");
-                all.push(finding(Verdict::Good, format!("DNS: {seed} is {list}")));
-                addresses.extend(found);
+                    resolved.iter().map(|it| it.ip().to_string()).collect::<Vec<_>>().join(", ");
+                findings.push(finding(Verdict::Good, format!("DNS: {seed} is {list}")));
+                addresses.extend(resolved);
             }
-            Err(why) => {
-                all.push(finding(Verdict::Bad, format!("DNS: {seed} cannot be resolved: {why}")))
-            }
+            Err(why) => findings
+                .push(finding(Verdict::Bad, format!("DNS: {seed} cannot be resolved: {why}"))),
         }
     }
     let first = match address::choose(&addresses) {
         Ok(first) => first,
         Err(why) => {
-            return Ok([all, vec![finding(Verdict::Bad, format!("{OWN_ADDRESS}: {why}"))]].concat());
+            return Ok(
+                [findings, vec![finding(Verdict::Bad, format!("{OWN_ADDRESS}: {why}"))]].concat()
+            );
         }
     };
     let (transport, _incoming) = listen(url, first).await?;
-    all.push(finding(
+    findings.push(finding(
         Verdict::Good,
         format!("{OWN_ADDRESS}: the next process here gets {}", transport.advertised()),
     ));
     let addresses: BTreeSet<_> =
         addresses.into_iter().filter(|it| it.is_ipv4() == first.is_ipv4()).collect();
-    let checked = join_all(addresses.into_iter().map(|it| check(&transport, it))).await;
+    let results = join_all(addresses.into_iter().map(|it| check_seed(&transport, it))).await;
     transport.close("checked").await;
     let formations: BTreeSet<_> =
-        checked.iter().filter_map(|(_, formation)| formation.clone()).collect();
-    all.extend(checked.into_iter().flat_map(|(findings, _)| findings));
+        results.iter().filter_map(|(_, formation)| formation.clone()).collect();
+    findings.extend(results.into_iter().flat_map(|(per_seed, _)| per_seed));
     if formations.len() > 1 {
-        all.push(finding(
+        findings.push(finding(
             Verdict::Bad,
             format!("the fleet is split: the seeds are in {} clusters", formations.len()),
         ));
     }
-    Ok(all)
+    Ok(findings)
 }
 
 /// Listens where the next process would, so that the seeds dial back through the same firewall rule.
 async fn listen(url: &Url, first: SocketAddr) -> Result<(Transport, transport::Incoming), Error> {
     let (socket, listen) = address::bind(first)?;
-    visit(url, socket, "doctor", url.advertise.map(|ip| SocketAddr::new(ip, listen.port()))).await
+    guest_transport(
+        url,
+        socket,
+        "doctor",
+        url.advertise.map(|ip| SocketAddr::new(ip, listen.port())),
+    )
+    .await
 }
 
 /// Starts a transport that has the secret of `url` and belongs to no node.
-pub(crate) async fn visit(
+pub(crate) async fn guest_transport(
     url: &Url,
     socket: UdpSocket,
     name: &str,
@@ -130,23 +137,23 @@ pub(crate) async fn visit(
     let parts = Parts { socket: Socket::Real(socket), rng_seed };
     let started = Transport::start(config.transport, credentials, identity, parts).await?;
     let (release, supported) = (env!("CARGO_PKG_VERSION").to_owned(), Level::NEWEST.number());
-    started.0.set_terms(Terms {
+    started.0.set_capabilities(Capabilities {
         release,
         supported,
         is_settled: false,
-        ..Terms::fixed(config.cluster.settings())
+        ..Capabilities::fixed(config.cluster.settings())
     });
     Ok(started)
 }
 
 /// Checks one seed. Gives its incarnation too, if it has one.
-async fn check(transport: &Transport, address: SocketAddr) -> (Vec<Finding>, Option<String>) {
-    let about = |verdict, text: String| finding(verdict, format!("{address}: {text}"));
+async fn check_seed(transport: &Transport, address: SocketAddr) -> (Vec<Finding>, Option<String>) {
+    let seed_finding = |verdict, text: String| finding(verdict, format!("{address}: {text}"));
     let reached = match transport.reach(address).await {
         Ok(Some(reached)) => reached,
         Ok(None) => {
             return (
-                vec![about(
+                vec![seed_finding(
                     Verdict::Doubtful,
                     "no node runs at this seed, which is this machine".to_owned(),
                 )],
@@ -154,26 +161,31 @@ async fn check(transport: &Transport, address: SocketAddr) -> (Vec<Finding>, Opt
             );
         }
         Err(transport::Error::Refused { reason, .. }) => {
-            return (vec![about(Verdict::Bad, format!("it refuses this URL: {reason}"))], None);
+            return (
+                vec![seed_finding(Verdict::Bad, format!("it refuses this URL: {reason}"))],
+                None,
+            );
         }
         Err(_) => {
             let text = "no answer: no node runs there, a firewall drops UDP, or the path carries no packet of 1200 bytes";
-            return (vec![about(Verdict::Bad, text.to_owned())], None);
+            return (vec![seed_finding(Verdict::Bad, text.to_owned())], None);
         }
     };
-    let (peer, own) = (Peer { id: Some(reached.remote.id), address }, transport.advertised());
-    let (report, ()) =
-        tokio::join!(probe(transport, &peer, own, ANSWER_MAX), tokio::time::sleep(SIZING));
-    let Reached { remote, terms, round_trip, packet_max } =
+    let (peer, local) = (Peer { id: Some(reached.remote.id), address }, transport.advertised());
+    let (report, ()) = tokio::join!(
+        probe(transport, &peer, local, PROBE_TIMEOUT),
+        tokio::time::sleep(MTU_DISCOVERY_WAIT)
+    );
+    let LinkInfo { remote, capabilities, round_trip, packet_max } =
         transport.reach(address).await.ok().flatten().unwrap_or(reached);
-    let (name, release, level) = (remote.name, terms.release, terms.level);
+    let (name, release, level) = (remote.name, capabilities.release, capabilities.level);
     let is_far = round_trip > ROUND_TRIP_MAX;
-    let mut all = vec![
-        about(
+    let mut findings = vec![
+        seed_finding(
             Verdict::Good,
             format!("node {name} takes the secret; quorate {release}, feature level {level}"),
         ),
-        about(
+        seed_finding(
             if is_far { Verdict::Doubtful } else { Verdict::Good },
             format!(
                 "round trip {:.1} ms; packets of {packet_max} bytes arrive",
@@ -182,24 +194,26 @@ async fn check(transport: &Transport, address: SocketAddr) -> (Vec<Finding>, Opt
         ),
     ];
     let Some(report) = report else {
-        all.push(about(
+        findings.push(seed_finding(
             Verdict::Doubtful,
             "it does not dial back; release 0.2.0 cannot".to_owned(),
         ));
-        return (all, None);
+        return (findings, None);
     };
-    all.push(match report.has_called_back {
-        true => about(Verdict::Good, format!("it reaches this machine at {own}")),
-        false => about(Verdict::Bad, format!("it cannot reach this machine at {own}: a firewall drops UDP, or the address is translated (see the option advertise)")),
+    findings.push(match report.has_called_back {
+        true => seed_finding(Verdict::Good, format!("it reaches this machine at {local}")),
+        false => seed_finding(Verdict::Bad, format!("it cannot reach this machine at {local}: a firewall drops UDP, or the address is translated (see the option advertise)")),
     });
-    all.push(match (report.formation, report.leader) {
-        (Some(formation), Some((_, leader))) => {
-            about(Verdict::Good, format!("its cluster {formation} is led by node {}", leader.name))
-        }
-        (Some(formation), None) => {
-            about(Verdict::Bad, format!("its cluster {formation} has no leader; see its /readyz"))
-        }
-        (None, _) => about(Verdict::Doubtful, "it is in no cluster yet".to_owned()),
+    findings.push(match (report.formation, report.leader) {
+        (Some(formation), Some((_, leader))) => seed_finding(
+            Verdict::Good,
+            format!("its cluster {formation} is led by node {}", leader.name),
+        ),
+        (Some(formation), None) => seed_finding(
+            Verdict::Bad,
+            format!("its cluster {formation} has no leader; see its /readyz"),
+        ),
+        (None, _) => seed_finding(Verdict::Doubtful, "it is in no cluster yet".to_owned()),
     });
-    (all, report.formation.map(|formation| formation.to_string()))
+    (findings, report.formation.map(|formation| formation.to_string()))
 }

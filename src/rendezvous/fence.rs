@@ -12,87 +12,91 @@ use std::io::{self, Read, Seek, Write};
 use std::time::Duration;
 
 use super::Error;
-use super::place::MeetingPlace;
-use super::saved::{STATE, create_private};
+use super::cluster_dir::ClusterDir;
+use super::state_file::{STATE_FILE, create_private};
 use crate::command::Level;
 
 /// Where release 0.2.0 moves a state that it cannot load.
-const ASIDE: &str = "state.damaged";
+const DAMAGED: &str = "state.damaged";
 /// What becomes of a file that it has moved there.
-const KEPT_ASIDE: &str = "state.damaged.old";
+const DAMAGED_OLD: &str = "state.damaged.old";
 /// A note for a user who finds the folder. It also keeps the folder from being empty.
-const NOTE: &str = "state.damaged/README";
-const NOTE_TEXT: &str = "Nothing is damaged. The state of this cluster needs quorate 0.3.0 or later, and this folder keeps 0.2.0 from starting without it.\n";
+const README: &str = "state.damaged/README";
+const README_TEXT: &str = "Nothing is damaged. The state of this cluster needs quorate 0.3.0 or later, and this folder keeps 0.2.0 from starting without it.\n";
 /// Release 0.2.0 says of it: "format version 3, this program reads version 1".
 const MARKER: &[u8] =
     b"QUORSNAP\x03\0\0\0\nThe state is in the journals. It needs quorate 0.3.0 or later.\n";
 /// The marker is dated ahead by more than the time between two renewals, so that no journal outlasts it.
-const AHEAD: Duration = Duration::from_secs(30);
+const POSTDATE_BY: Duration = Duration::from_secs(30);
 
-impl MeetingPlace {
+impl ClusterDir {
     /// Keeps release 0.2.0 out if it cannot read a state at `level`. To be renewed as often as a journal is marked as fresh.
     pub(super) fn fence(&self, level: Level) -> io::Result<()> {
         if level < Level::V0_3 {
             return Ok(());
         }
-        let aside = self.path().join(ASIDE);
-        if aside.is_file() {
-            allow(fs::rename(&aside, self.path().join(KEPT_ASIDE)), io::ErrorKind::NotFound)?;
+        let damaged = self.path().join(DAMAGED);
+        if damaged.is_file() {
+            ignore_kind(
+                fs::rename(&damaged, self.path().join(DAMAGED_OLD)),
+                io::ErrorKind::NotFound,
+            )?;
         }
-        allow(fs::create_dir(&aside), io::ErrorKind::AlreadyExists)?;
-        if !self.path().join(NOTE).exists() {
-            fs::write(self.path().join(NOTE), NOTE_TEXT)?;
+        ignore_kind(fs::create_dir(&damaged), io::ErrorKind::AlreadyExists)?;
+        if !self.path().join(README).exists() {
+            fs::write(self.path().join(README), README_TEXT)?;
         }
-        if !self.path().join(STATE).exists() {
+        if !self.path().join(STATE_FILE).exists() {
             self.write_marker()?;
         }
-        let Some(mut marker) = self.marker() else { return Ok(()) };
+        let Some(mut marker) = self.open_marker() else { return Ok(()) };
         // Writing it again sets its time to now.
         marker.rewind()?;
         marker.write_all(MARKER)?;
-        marker.set_modified(marker.metadata()?.modified()? + AHEAD)
+        marker.set_modified(marker.metadata()?.modified()? + POSTDATE_BY)
     }
 
     fn write_marker(&self) -> io::Result<()> {
         // The nodes of one process take turns; other processes have other names.
-        static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-        let _turn = TURN.lock();
-        let unfinished = self.path().join(format!(".quorate-{}-marker.new", std::process::id()));
-        let mut file = create_private(&unfinished)?;
+        static WRITE_LOCK: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+        let _guard = WRITE_LOCK.lock();
+        let temp_path = self.path().join(format!(".quorate-{}-marker.new", std::process::id()));
+        let mut file = create_private(&temp_path)?;
         let written = file.write_all(MARKER).and_then(|()| file.sync_data());
         // A link, unlike a new name, never takes the place of another file.
-        let linked = written.and_then(|()| fs::hard_link(&unfinished, self.path().join(STATE)));
+        let linked = written.and_then(|()| fs::hard_link(&temp_path, self.path().join(STATE_FILE)));
         // What cannot be removed is cleared away some day.
-        let _left = fs::remove_file(&unfinished);
-        allow(linked, io::ErrorKind::AlreadyExists)
+        let _ignored = fs::remove_file(&temp_path);
+        ignore_kind(linked, io::ErrorKind::AlreadyExists)
     }
 
     /// Opens `state` if it is the marker.
-    fn marker(&self) -> Option<File> {
-        let file = File::options().read(true).write(true).open(self.path().join(STATE)).ok()?;
+    fn open_marker(&self) -> Option<File> {
+        let file =
+            File::options().read(true).write(true).open(self.path().join(STATE_FILE)).ok()?;
         let mut bytes = Vec::new();
         (&file).take(MARKER.len() as u64).read_to_end(&mut bytes).ok()?;
         (bytes == MARKER).then_some(file)
     }
 
     pub(super) fn has_marker(&self) -> bool {
-        self.marker().is_some()
+        self.open_marker().is_some()
     }
 
     /// Lets release 0.2.0 start here again. For a process that forms a cluster without a state.
     pub(super) fn remove_fence(&self) -> Result<(), Error> {
         if self.has_marker() {
-            self.remove(STATE)?;
+            self.remove(STATE_FILE)?;
         }
-        let aside = self.path().join(ASIDE);
-        if aside.is_dir() {
-            fs::remove_dir_all(aside).map_err(|source| self.failed(source))?;
+        let damaged = self.path().join(DAMAGED);
+        if damaged.is_dir() {
+            fs::remove_dir_all(damaged).map_err(|source| self.io_error(source))?;
         }
         Ok(())
     }
 }
 
 /// Takes one kind of error for success.
-pub(super) fn allow(done: io::Result<()>, kind: io::ErrorKind) -> io::Result<()> {
-    done.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
+pub(super) fn ignore_kind(result: io::Result<()>, kind: io::ErrorKind) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
 }

@@ -15,10 +15,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
-use super::copies::Copies;
+use super::cluster_dir::ClusterDir;
+use super::copies::StoredCopies;
 use super::journal::Journal;
-use super::place::MeetingPlace;
-use super::seat::Seat;
+use super::registration::Registration;
 use super::secrets::FleetFolder;
 use super::{Error, address};
 use crate::host::Place;
@@ -27,7 +27,7 @@ use crate::node::{Config, Machine, Node, Parts};
 use crate::transport::Socket;
 
 /// How often a process looks whether the port of the URL is free.
-const LOOK: Duration = Duration::from_secs(2);
+const REBIND_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which a waiting process notes its wait.
 const WAIT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -39,25 +39,25 @@ pub(super) async fn start(
     keep_state: Duration,
 ) -> Result<Node, Error> {
     let folder = open_folder(folder, url, &mut config, keep_state).await?;
-    let place = folder.place.clone();
-    let found = address::find(&url.seeds).await;
-    let is_given = config.node.listen != NodeConfig::default().listen;
-    let first = if is_given { config.node.listen } else { found };
+    let dir = folder.dir.clone();
+    let detected = address::find(&url.seeds).await;
+    let is_configured = config.node.listen != NodeConfig::default().listen;
+    let first = if is_configured { config.node.listen } else { detected };
     let (socket, listen) = address::bind(first)?;
     let ip = url
         .advertise
-        .unwrap_or_else(|| if listen.ip().is_unspecified() { found.ip() } else { listen.ip() });
+        .unwrap_or_else(|| if listen.ip().is_unspecified() { detected.ip() } else { listen.ip() });
     config.node.listen = listen;
     // Behind a translated address, only its operator knows the other ports.
-    let has_own_ports = config.node.advertise.is_none();
+    let has_direct_ports = config.node.advertise.is_none();
     config.node.advertise.get_or_insert(SocketAddr::new(ip, listen.port()));
-    let locks = place.locks(config.node.lock_dir.as_ref());
-    let machine = FleetMachine::new(place, locks, url, keep_state);
-    let node = Node::start_here(config, Some((Socket::Real(socket), machine))).await?;
+    let locks = dir.locks(config.node.lock_dir.as_ref());
+    let machine = FleetMachine::new(dir, locks, url, keep_state);
+    let node = Node::start_on_system(config, Some((Socket::Real(socket), machine))).await?;
     folder.attach(&node);
     tracing::info!(fleet = %url, address = %node.address(), "seeking the fleet");
-    if has_own_ports && first.port() != 0 && first != listen {
-        tokio::spawn(keep_seed(node.clone(), first));
+    if has_direct_ports && first.port() != 0 && first != listen {
+        tokio::spawn(take_over_seed_port(node.clone(), first));
     }
     Ok(node)
 }
@@ -75,16 +75,16 @@ pub fn assemble_in_fleet<'a>(
     parts: Parts,
 ) -> BoxFuture<'a, Result<Node, Error>> {
     Box::pin(async move {
-        let place = open_folder(folder, url, &mut config, super::KEEP_STATE).await?.place;
+        let dir = open_folder(folder, url, &mut config, super::DEFAULT_KEEP_STATE).await?.dir;
         let locks = parts.locks.clone();
-        let machine = FleetMachine::new(place, locks, url, super::KEEP_STATE);
-        Ok(Box::pin(Node::put_together(config, parts, Some(machine))).await?)
+        let machine = FleetMachine::new(dir, locks, url, super::DEFAULT_KEEP_STATE);
+        Ok(Box::pin(Node::from_parts(config, parts, Some(machine))).await?)
     })
 }
 
 /// Applies `url` to `config`, and opens the fleet's folder on this machine.
 async fn open_folder(
-    outer: &Path,
+    root: &Path,
     url: &Url,
     config: &mut Config,
     keep_state: Duration,
@@ -92,16 +92,16 @@ async fn open_folder(
     url.apply(config);
     config.check().map_err(crate::node::StartError::Config)?;
     let age_max = url.keep_state.unwrap_or(keep_state);
-    let folder = FleetFolder::open(outer, &config.cluster.id, &url.secret, age_max).await?;
-    config.node.lock_dir.get_or_insert_with(|| folder.place.path().to_owned());
+    let folder = FleetFolder::open(root, &config.cluster.id, &url.secret, age_max).await?;
+    config.node.lock_dir.get_or_insert_with(|| folder.dir.path().to_owned());
     Ok(folder)
 }
 
 /// Takes the port of the URL too, once its process has ended.
-async fn keep_seed(node: Node, first: SocketAddr) {
+async fn take_over_seed_port(node: Node, first: SocketAddr) {
     let socket = loop {
         tokio::select! {
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(REBIND_INTERVAL) => {}
             () = node.ends() => return,
         }
         if let Ok(socket) = UdpSocket::bind(first) {
@@ -119,23 +119,23 @@ async fn keep_seed(node: Node, first: SocketAddr) {
 
 /// Keeps the copies fresh and counts the time until the node is ready. If a supervisor restarts the
 /// process meanwhile, the wait still ends, and ends with the state.
-async fn note_wait(node: Node, copies: Copies, mut waited: Duration) -> Result<(), Error> {
+async fn persist_wait(node: Node, copies: StoredCopies, mut waited: Duration) -> Result<(), Error> {
     loop {
         tokio::select! {
             biased;
             () = node.ends() => return Ok(()),
-            () = node.ready() => return copies.place.set_waited(None),
+            () = node.ready() => return copies.dir.set_waited(None),
             () = tokio::time::sleep(WAIT_INTERVAL) => waited = waited.saturating_add(WAIT_INTERVAL),
         }
         if copies.refresh() {
-            copies.place.set_waited(Some(waited))?;
+            copies.dir.set_waited(Some(waited))?;
         }
     }
 }
 
 #[derive(Debug)]
 struct FleetMachine {
-    copies: Copies,
+    copies: StoredCopies,
     /// How long the processes before this one have waited.
     waited: Duration,
     bootstrap_wait: Option<Duration>,
@@ -143,9 +143,9 @@ struct FleetMachine {
 }
 
 impl FleetMachine {
-    fn new(place: MeetingPlace, locks: Place, url: &Url, keep_state: Duration) -> Arc<Self> {
-        let copies = Copies::new(place, locks, url.keep_state.unwrap_or(keep_state));
-        let waited = copies.place.waited(copies.keep_state).unwrap_or_default();
+    fn new(dir: ClusterDir, locks: Place, url: &Url, keep_state: Duration) -> Arc<Self> {
+        let copies = StoredCopies::new(dir, locks, url.keep_state.unwrap_or(keep_state));
+        let waited = copies.dir.waited(copies.keep_state).unwrap_or_default();
         Arc::new(Self {
             copies,
             waited,
@@ -158,14 +158,14 @@ impl FleetMachine {
 #[async_trait]
 impl Machine for FleetMachine {
     fn attach(&self, node: &Node) {
-        if let Err(error) = self.copies.place.show_address(node.id(), node.address()) {
+        if let Err(error) = self.copies.dir.write_address(node.id(), node.address()) {
             tracing::warn!(%error, "the other processes of this machine find this one only through the seeds");
         }
         if !self.copies.keep_state.is_zero() {
             self.journal.get_or_init(|| Journal::new(self.copies.clone(), node));
-            let noted = note_wait(node.clone(), self.copies.clone(), self.waited);
+            let task = persist_wait(node.clone(), self.copies.clone(), self.waited);
             tokio::spawn(async move {
-                if let Err(error) = noted.await {
+                if let Err(error) = task.await {
                     tracing::warn!(%error, "cannot note how long this machine has waited");
                 }
             });
@@ -173,8 +173,8 @@ impl Machine for FleetMachine {
     }
 
     fn neighbours(&self) -> Vec<SocketAddr> {
-        let started = self.copies.place.started(&self.copies.locks).unwrap_or_default();
-        started.into_values().map(|process| process.address).collect()
+        let processes = self.copies.dir.fleet_processes(&self.copies.locks).unwrap_or_default();
+        processes.into_values().map(|process| process.address).collect()
     }
 
     fn keep_state(&self) -> Duration {
@@ -192,7 +192,8 @@ impl Machine for FleetMachine {
     async fn admit(&self, node: &Node) {
         let Some(journal) = self.journal.get() else { return };
         if !node.consensus().is_durable()
-            && let Err(error) = Seat::take(&self.copies, node, None, Some(Arc::clone(journal)))
+            && let Err(error) =
+                Registration::register(&self.copies, node, None, Some(Arc::clone(journal)))
         {
             tracing::warn!(%error, "this node will not sync its journal when it leaves");
         }

@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::copies::Copies;
-use super::fence::allow;
-use super::journal_files::{JournalName, JournalWriter, RECORDS};
-use super::place::MeetingPlace;
+use super::cluster_dir::ClusterDir;
+use super::copies::StoredCopies;
+use super::fence::ignore_kind;
+use super::journal_files::{JournalName, JournalWriter, RECORDS_SUFFIX};
 use crate::command::settings::Setting;
 use crate::command::{Entry, Level};
 use crate::consensus::{Backup, History, Kind, Position, Record, Recorder, newest};
@@ -27,26 +27,26 @@ use crate::keyspace::{Keyspace, Limits};
 use crate::node::Node;
 
 /// A journal is renewed when its entries have more bytes than this, and more than its base.
-const RENEWAL: ByteSize = ByteSize::mib(16);
+const ROTATE_SIZE: ByteSize = ByteSize::mib(16);
 /// How often a process marks its journal as fresh, and removes those of dead processes.
-const TIDY_INTERVAL: Duration = Duration::from_secs(10);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 /// How long there is no journal after one could not be written. Each try may write the whole state.
-const RETRY: Duration = Duration::from_secs(300);
+const RETRY_DELAY: Duration = Duration::from_secs(300);
 /// How long a journal goes on after the last change of the holders. The new ones write theirs meanwhile.
-const HAND_OVER: Duration = Duration::from_secs(60);
+const HAND_OVER_GRACE: Duration = Duration::from_secs(60);
 
 /// The journal of one node.
 #[derive(Debug)]
 pub(super) struct Journal {
-    place: MeetingPlace,
-    copies: Copies,
+    dir: ClusterDir,
+    copies: StoredCopies,
     node: NodeId,
     /// Whether the node has a data folder. It then only reads the copies of others.
     is_durable: bool,
     history: watch::Receiver<History>,
-    open: Mutex<Open>,
+    inner: Mutex<Inner>,
     /// Held by the task that writes a base or removes journals.
-    turn: tokio::sync::Mutex<()>,
+    io_lock: tokio::sync::Mutex<()>,
     /// Wakes the task that renews it.
     changed: Notify,
     /// The copies that the node has been given to merge.
@@ -54,7 +54,7 @@ pub(super) struct Journal {
 }
 
 #[derive(Debug, Default)]
-struct Open {
+struct Inner {
     /// The oldest first. There are two during a renewal.
     writers: Vec<JournalWriter>,
     /// The journal of an adopted copy, until that copy is installed.
@@ -64,7 +64,7 @@ struct Open {
     /// Describes the applied state.
     record: Option<Record>,
     /// When that last changed.
-    moved_at: Option<Instant>,
+    changed_at: Option<Instant>,
     promises: Vec<Record>,
     /// The index of the last entry that was applied.
     applied: u64,
@@ -75,14 +75,14 @@ struct Open {
     paused_until: Option<Instant>,
 }
 
-impl Open {
+impl Inner {
     fn is_full(&self) -> bool {
         self.writers.last().is_some_and(|writer| writer.bytes() > self.bytes_max)
     }
 
     /// Ends the journal if a write has failed.
-    fn check(&mut self, written: io::Result<()>) {
-        if let Err(error) = written {
+    fn close_on_error(&mut self, result: io::Result<()>) {
+        if let Err(error) = result {
             self.writers.clear();
             self.failure = Some(error);
         }
@@ -91,46 +91,46 @@ impl Open {
 
 #[async_trait]
 impl Recorder for Journal {
-    fn applied(&self, index: u64, entry: &Entry) {
-        let mut open = self.open.lock();
-        open.applied = index;
+    fn record_entry(&self, index: u64, entry: &Entry) {
+        let mut inner = self.inner.lock();
+        inner.applied = index;
         let level = entry.raises_to().filter(|_| !self.is_durable);
-        let raised = level.map_or(Ok(()), |level| self.raise(&mut open, level));
+        let raised = level.map_or(Ok(()), |level| self.raise_level(&mut inner, level));
         let append = |writer: &mut JournalWriter| writer.append(index, entry);
-        let written = raised.and_then(|()| open.writers.iter_mut().try_for_each(append));
-        open.check(written);
-        if open.is_full() || open.failure.is_some() {
+        let result = raised.and_then(|()| inner.writers.iter_mut().try_for_each(append));
+        inner.close_on_error(result);
+        if inner.is_full() || inner.failure.is_some() {
             self.changed.notify_one();
         }
     }
 
-    fn replaced(&self, index: u64) {
-        let mut open = self.open.lock();
-        (open.applied, open.record) = (index, None);
-        open.writers = open.adopted.take().into_iter().collect();
+    fn record_snapshot(&self, index: u64) {
+        let mut inner = self.inner.lock();
+        (inner.applied, inner.record) = (index, None);
+        inner.writers = inner.adopted.take().into_iter().collect();
     }
 
-    fn moved(&self, position: Position) {
+    fn record_position(&self, position: Position) {
         let kind = if self.is_durable { Kind::Durable } else { Kind::Trace };
         let record = Record::new(self.node, kind, self.history.borrow().clone(), position);
-        let mut open = self.open.lock();
-        if let Some(last) = &mut open.record {
+        let mut inner = self.inner.lock();
+        if let Some(last) = &mut inner.record {
             last.position.index = record.position.index;
         }
-        if open.record.as_ref() != Some(&record) {
-            let written =
-                open.writers.iter_mut().try_for_each(|it| it.describe(&self.place, &record));
-            open.check(written);
-            (open.record, open.moved_at) = (Some(record), Some(Instant::now()));
-            self.write_trace(&mut open);
+        if inner.record.as_ref() != Some(&record) {
+            let result =
+                inner.writers.iter_mut().try_for_each(|it| it.write_record(&self.dir, &record));
+            inner.close_on_error(result);
+            (inner.record, inner.changed_at) = (Some(record), Some(Instant::now()));
+            self.write_position(&mut inner);
         }
         self.changed.notify_one();
     }
 
-    fn promised(&self, promises: &[Record]) {
-        let mut open = self.open.lock();
-        promises.clone_into(&mut open.promises);
-        self.write_trace(&mut open);
+    fn record_promises(&self, promises: &[Record]) {
+        let mut inner = self.inner.lock();
+        promises.clone_into(&mut inner.promises);
+        self.write_position(&mut inner);
     }
 
     fn records(&self) -> Vec<Record> {
@@ -147,12 +147,13 @@ impl Recorder for Journal {
     }
 
     async fn adopt(&self, copy: &Record, keyspace: Keyspace) {
-        let (_turn, state) = (self.turn.lock().await, Backup::new(copy.position.index, keyspace));
+        let (_guard, state) =
+            (self.io_lock.lock().await, Backup::new(copy.position.index, keyspace));
         let write = async {
-            let writer = self.begin(&mut self.open.lock(), copy, state.level())?;
-            let size = self.place.write_state(writer.name().base(), state.pieces()).await?;
-            let mut open = self.open.lock();
-            (open.bytes_max, open.adopted) = (size.max(RENEWAL).as_u64(), Some(writer));
+            let writer = self.create_writer(&mut self.inner.lock(), copy, state.level())?;
+            let size = self.dir.write_state(writer.name().base(), state.to_chunks()).await?;
+            let mut inner = self.inner.lock();
+            (inner.bytes_max, inner.adopted) = (size.max(ROTATE_SIZE).as_u64(), Some(writer));
             io::Result::Ok(())
         };
         if !self.is_durable
@@ -166,19 +167,19 @@ impl Recorder for Journal {
 
 impl Journal {
     /// Creates the journal of `node`. It has only a record before [`Journal::update`].
-    pub(super) fn new(copies: Copies, node: &Node) -> Arc<Self> {
+    pub(super) fn new(copies: StoredCopies, node: &Node) -> Arc<Self> {
         let journal = Arc::new(Self {
-            place: copies.place.clone(),
+            dir: copies.dir.clone(),
             copies,
             node: node.id(),
             is_durable: node.consensus().is_durable(),
-            history: node.consensus().histories(),
-            open: Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
+            history: node.consensus().watch_history(),
+            inner: Mutex::default(),
+            io_lock: tokio::sync::Mutex::default(),
             changed: Notify::new(),
             offered: tokio::sync::Mutex::default(),
         });
-        node.consensus().record_by(&(Arc::clone(&journal) as Arc<dyn Recorder>));
+        node.consensus().set_recorder(&(Arc::clone(&journal) as Arc<dyn Recorder>));
         journal
     }
 
@@ -188,24 +189,24 @@ impl Journal {
             tokio::select! {
                 biased;
                 () = node.ends() => {}
-                never = self.keep(&node) => match never {},
-                never = self.keep_tidy(&node) => match never {},
+                never = self.update_loop(&node) => match never {},
+                never = self.cleanup_loop(&node) => match never {},
             }
         });
     }
 
-    async fn keep(&self, node: &Node) -> Infallible {
+    async fn update_loop(&self, node: &Node) -> Infallible {
         loop {
             self.update(node).await;
             self.changed.notified().await;
         }
     }
 
-    async fn keep_tidy(&self, node: &Node) -> Infallible {
-        let mut ticks = interval_at(Instant::now() + TIDY_INTERVAL, TIDY_INTERVAL);
+    async fn cleanup_loop(&self, node: &Node) -> Infallible {
+        let mut ticks = interval_at(Instant::now() + CLEANUP_INTERVAL, CLEANUP_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            self.tidy(node).await;
+            self.clean_up(node).await;
             ticks.tick().await;
             self.refresh(node).await;
         }
@@ -213,125 +214,132 @@ impl Journal {
 
     /// Begins or renews the journal, if that is due.
     pub(super) async fn update(&self, node: &Node) {
-        let _turn = self.turn.lock().await;
+        let _guard = self.io_lock.lock().await;
         let (failure, is_due) = {
-            let mut open = self.open.lock();
-            let is_paused = open.paused_until.is_some_and(|until| Instant::now() < until);
-            let is_free = !is_paused && open.adopted.is_none();
-            (open.failure.take(), is_free && (open.writers.is_empty() || open.is_full()))
+            let mut inner = self.inner.lock();
+            let is_paused = inner.paused_until.is_some_and(|until| Instant::now() < until);
+            let may_rotate = !is_paused && inner.adopted.is_none();
+            (inner.failure.take(), may_rotate && (inner.writers.is_empty() || inner.is_full()))
         };
         let failure = match failure {
-            None if is_due && self.is_needed(node) => self.renew(node).await.err(),
+            None if is_due && self.is_needed(node) => self.rotate(node).await.err(),
             failure => failure,
         };
         if let Some(error) = failure {
-            let folder = self.place.path().display();
+            let folder = self.dir.path().display();
             let text = format!(
                 "cannot write the journal in {folder}: {error}. If all processes end, the state may be lost"
             );
             tracing::warn!("{text}");
             node.set_unsaved(Some(text));
             // A swept folder is back at the next refresh.
-            let pause = (error.kind() != io::ErrorKind::NotFound).then(|| Instant::now() + RETRY);
-            self.open.lock().paused_until = pause;
+            let pause =
+                (error.kind() != io::ErrorKind::NotFound).then(|| Instant::now() + RETRY_DELAY);
+            self.inner.lock().paused_until = pause;
             // A journal with a base stays, and goes on if only its renewal has failed.
-            let has_base = |name: JournalName| self.place.path().join(name.base()).exists();
-            self.open.lock().writers.retain(|writer| has_base(writer.name()));
-            let (whole, closed) = (self.place.young_journals(Duration::MAX), self.closed());
-            let is_broken = |name| closed.contains(&name) && !whole.iter().any(|it| it.is(name));
-            self.place.remove_journals(is_broken).await;
+            let has_base = |name: JournalName| self.dir.path().join(name.base()).exists();
+            self.inner.lock().writers.retain(|writer| has_base(writer.name()));
+            let (complete, closed) =
+                (self.dir.usable_journals(Duration::MAX), self.closed_journals());
+            let is_broken =
+                |name| closed.contains(&name) && !complete.iter().any(|it| it.is_same(name));
+            self.dir.remove_journals(is_broken).await;
         }
     }
 
     /// Completes and syncs the journal of a node that has stopped, so that its machine keeps a copy.
     pub(super) async fn close(&self, node: &Node) -> io::Result<()> {
         self.refresh(node).await;
-        let _turn = self.turn.lock().await;
-        if self.open.lock().writers.is_empty() {
-            self.renew(node).await?;
+        let _guard = self.io_lock.lock().await;
+        if self.inner.lock().writers.is_empty() {
+            self.rotate(node).await?;
         }
-        self.open.lock().failure = None;
+        self.inner.lock().failure = None;
         node.consensus().record_unapplied();
-        let (Open { writers, failure, .. }, place) =
-            (std::mem::take(&mut *self.open.lock()), self.place.clone());
+        let (Inner { writers, failure, .. }, dir) =
+            (std::mem::take(&mut *self.inner.lock()), self.dir.clone());
         failure.map_or(Ok(()), Err)?;
-        tokio::task::spawn_blocking(move || writers.iter().try_for_each(|it| it.sync(&place)))
-            .await?
+        tokio::task::spawn_blocking(move || writers.iter().try_for_each(|it| it.sync(&dir))).await?
     }
 
     /// Marks the files as fresh, and has those written again that were removed.
     pub(super) async fn refresh(&self, node: &Node) {
-        let _turn = self.turn.lock().await;
-        let (level, mut open) = (node.consensus().with_state(Keyspace::level), self.open.lock());
-        open.writers.retain(|writer| writer.touch(&self.place).is_ok());
-        if open.record.is_some()
-            && self.place.touch(&JournalName::trace(self.node).file(RECORDS)).is_err()
+        let _guard = self.io_lock.lock().await;
+        let (level, mut inner) = (node.consensus().with_state(Keyspace::level), self.inner.lock());
+        inner.writers.retain(|writer| writer.touch(&self.dir).is_ok());
+        if inner.record.is_some()
+            && self.dir.touch(&JournalName::records_only(self.node).file(RECORDS_SUFFIX)).is_err()
         {
-            self.write_trace(&mut open);
+            self.write_position(&mut inner);
         }
-        let has_journal = !open.writers.is_empty();
-        drop(open);
-        if has_journal && let Err(error) = self.place.fence(level) {
-            tracing::warn!(%error, folder = %self.place.path().display(),
+        let has_journal = !inner.writers.is_empty();
+        drop(inner);
+        if has_journal && let Err(error) = self.dir.fence(level) {
+            tracing::warn!(%error, folder = %self.dir.path().display(),
                 "cannot keep quorate 0.2.0 from starting here without the state");
         }
         self.changed.notify_one();
     }
 
-    fn write_trace(&self, open: &mut Open) {
-        let records: Vec<_> = open.record.iter().chain(&open.promises).collect();
-        let written = self.place.write_records(JournalName::trace(self.node), &records);
-        open.check(written);
+    fn write_position(&self, inner: &mut Inner) {
+        let records: Vec<_> = inner.record.iter().chain(&inner.promises).collect();
+        let result = self.dir.write_records(JournalName::records_only(self.node), &records);
+        inner.close_on_error(result);
     }
 
     /// Hides the journal from release 0.2.0, before it gets an entry that raises the feature level to `level`.
-    fn raise(&self, open: &mut Open, level: Level) -> io::Result<()> {
-        let linked = open.writers.iter_mut().map(|writer| writer.link(&self.place, level));
-        let before: Vec<_> = linked.collect::<io::Result<_>>()?;
-        self.place.fence(level)?;
-        let mut files = before.into_iter().flatten().flat_map(|it| [it.entries(), it.base()]);
+    fn raise_level(&self, inner: &mut Inner, level: Level) -> io::Result<()> {
+        let linked = inner.writers.iter_mut().map(|writer| writer.link(&self.dir, level));
+        let old_names: Vec<_> = linked.collect::<io::Result<_>>()?;
+        self.dir.fence(level)?;
+        let mut files = old_names.into_iter().flatten().flat_map(|it| [it.entries(), it.base()]);
         files.try_for_each(|file| {
-            allow(fs::remove_file(self.place.path().join(file)), io::ErrorKind::NotFound)
+            ignore_kind(fs::remove_file(self.dir.path().join(file)), io::ErrorKind::NotFound)
         })
     }
 
     /// Begins the entries of the next journal, behind the state that `record` describes.
-    fn begin(&self, open: &mut Open, record: &Record, level: Level) -> io::Result<JournalWriter> {
-        open.generation = open.generation.saturating_add(1);
-        self.place.fence(level)?;
+    fn create_writer(
+        &self,
+        inner: &mut Inner,
+        record: &Record,
+        level: Level,
+    ) -> io::Result<JournalWriter> {
+        inner.generation = inner.generation.saturating_add(1);
+        self.dir.fence(level)?;
         JournalWriter::create(
-            &self.place,
-            JournalName::new(self.node, open.generation, level),
+            &self.dir,
+            JournalName::new(self.node, inner.generation, level),
             record,
         )
     }
 
-    async fn renew(&self, node: &Node) -> io::Result<()> {
-        let mut begun = None;
-        let pieces = node.consensus().pieces(|applied, level| {
-            let mut open = self.open.lock();
+    async fn rotate(&self, node: &Node) -> io::Result<()> {
+        let mut new_journal = None;
+        let chunks = node.consensus().encode_state(|applied, level| {
+            let mut inner = self.inner.lock();
             // There is no record while a snapshot is installed.
-            let Some(mut record) = open.record.clone() else { return };
-            record.position.index = record.position.index.max(applied).max(open.applied);
-            begun = Some(self.begin(&mut open, &record, level).map(|writer| {
+            let Some(mut record) = inner.record.clone() else { return };
+            record.position.index = record.position.index.max(applied).max(inner.applied);
+            new_journal = Some(self.create_writer(&mut inner, &record, level).map(|writer| {
                 let name = writer.name();
-                open.writers.push(writer);
+                inner.writers.push(writer);
                 name
             }));
         });
-        let Some(name) = begun.transpose()? else { return Ok(()) };
-        let size = self.place.write_state(name.base(), pieces).await?;
+        let Some(name) = new_journal.transpose()? else { return Ok(()) };
+        let size = self.dir.write_state(name.base(), chunks).await?;
         {
-            let mut open = self.open.lock();
+            let mut inner = self.inner.lock();
             // The level may have risen meanwhile.
-            let mut names = open.writers.iter().map(JournalWriter::name);
-            if let Some(now) = names.find(|now| now.is(name) && *now != name) {
-                let path = |name: JournalName| self.place.path().join(name.base());
-                allow(fs::rename(path(name), path(now)), io::ErrorKind::NotFound)?;
+            let mut names = inner.writers.iter().map(JournalWriter::name);
+            if let Some(current) = names.find(|current| current.is_same(name) && *current != name) {
+                let path = |name: JournalName| self.dir.path().join(name.base());
+                ignore_kind(fs::rename(path(name), path(current)), io::ErrorKind::NotFound)?;
             }
-            open.bytes_max = size.max(RENEWAL).as_u64();
-            open.writers.retain(|writer| writer.name().is(name));
-            if open.writers.is_empty() {
+            inner.bytes_max = size.max(ROTATE_SIZE).as_u64();
+            inner.writers.retain(|writer| writer.name().is_same(name));
+            if inner.writers.is_empty() {
                 return Ok(());
             }
         }
@@ -341,59 +349,61 @@ impl Journal {
     }
 
     /// Returns this node's journals that it no longer writes.
-    fn closed(&self) -> Vec<JournalName> {
-        let (journals, open) = (self.place.journals(), self.open.lock());
-        let is_open = |name| open.writers.iter().chain(&open.adopted).any(|it| it.name().is(name));
+    fn closed_journals(&self) -> Vec<JournalName> {
+        let (journals, inner) = (self.dir.journals(), self.inner.lock());
+        let is_open =
+            |name| inner.writers.iter().chain(&inner.adopted).any(|it| it.name().is_same(name));
         journals.into_iter().filter(|name| name.node == self.node && !is_open(*name)).collect()
     }
 
     /// Removes the closed journals of the current branch. Those of another one may await a merge.
     async fn remove_older(&self) {
-        let (mut closed, branch) = (self.closed(), self.history.borrow().formation.branch());
+        let (mut closed, branch) =
+            (self.closed_journals(), self.history.borrow().formation.branch());
         let formation_of = |name| self.copies.record_of(name).formation();
         closed.retain(|name| formation_of(*name).branch() == branch);
-        self.place.remove_journals(|name| closed.contains(&name)).await;
+        self.dir.remove_journals(|name| closed.contains(&name)).await;
     }
 
     /// Removes the copies that the cluster holds: those of dead processes, and this node's own
     /// needless ones.
-    async fn tidy(&self, node: &Node) {
+    async fn clean_up(&self, node: &Node) {
         let (consensus, mut dead) = (node.consensus(), self.copies.nodes());
         dead.retain(|it| self.copies.is_dead(*it));
-        let has_saved = matches!(self.place.saved(Duration::MAX), Ok(Some(_)));
-        let has_journal = !self.open.lock().writers.is_empty();
-        let is_needless = has_journal && !self.is_needed(node);
-        if dead.is_empty() && !has_saved && !is_needless && self.closed().is_empty() {
+        let has_saved = matches!(self.dir.saved_state(Duration::MAX), Ok(Some(_)));
+        let has_journal = !self.inner.lock().writers.is_empty();
+        let is_unneeded = has_journal && !self.is_needed(node);
+        if dead.is_empty() && !has_saved && !is_unneeded && self.closed_journals().is_empty() {
             return;
         }
         let formation = consensus.formation();
         // After a confirmed read, this node has all that the dead had on its branch.
-        if !consensus.is_led() || consensus.confirm_read().await.is_err() || !self.offer(node).await
+        if !consensus.has_leader()
+            || consensus.confirm_read().await.is_err()
+            || !self.merge_foreign_copies(node).await
         {
             return;
         }
         self.update(node).await;
-        let _turn = self.turn.lock().await;
+        let _guard = self.io_lock.lock().await;
         let is_needed = self.is_needed(node);
-        let has_no_copy = is_needed && self.open.lock().writers.is_empty();
+        let has_no_copy = is_needed && self.inner.lock().writers.is_empty();
         if has_no_copy || consensus.is_merging() || consensus.formation() != formation {
             return;
         }
         if !is_needed {
-            self.open.lock().writers.clear();
+            self.inner.lock().writers.clear();
             node.set_unsaved(None);
         }
-        if has_saved && let Err(error) = self.place.forget_saved() {
+        if has_saved && let Err(error) = self.dir.remove_saved_state() {
             tracing::warn!(%error, "cannot remove the saved state");
         }
-        let closed = self.closed();
-        self.place
-            .remove_journals(|name| dead.contains(&name.node) || closed.contains(&name))
-            .await;
+        let closed = self.closed_journals();
+        self.dir.remove_journals(|name| dead.contains(&name.node) || closed.contains(&name)).await;
     }
 
     /// Has the node merge the newest copy of each other history. Returns `false` if one must stay.
-    async fn offer(&self, node: &Node) -> bool {
+    async fn merge_foreign_copies(&self, node: &Node) -> bool {
         let (history, mut offered) = (node.consensus().history(), self.offered.lock().await);
         let is_foreign = |it: &Record| {
             it.is_stored() && it.formation() != history.formation && !history.replaces(&it.history)
@@ -405,7 +415,7 @@ impl Journal {
         while let Some(copy) = newest(&copies).cloned() {
             copies.retain(|it| it.formation().branch() != copy.formation().branch());
             if !offered.contains(&copy) {
-                if !node.absorb(&copy).await {
+                if !node.merge_copy(&copy).await {
                     return false;
                 }
                 offered.push(copy);
@@ -418,12 +428,15 @@ impl Journal {
     /// has applied each entry before it.
     fn is_needed(&self, node: &Node) -> bool {
         let sessions = node.consensus().sessions().borrow().len();
-        let is_small = sessions <= node.settings().count(Setting::VotersTarget);
+        let is_small_cluster = sessions <= node.settings().count(Setting::VotersTarget);
         let is_holder = |it: &Record| it.position.holders.iter().any(|(id, _)| *id == self.node);
-        let open = self.open.lock();
-        let is_handing_over =
-            !open.writers.is_empty() && open.moved_at.is_some_and(|at| at.elapsed() < HAND_OVER);
+        let inner = self.inner.lock();
+        let is_handing_over = !inner.writers.is_empty()
+            && inner.changed_at.is_some_and(|at| at.elapsed() < HAND_OVER_GRACE);
         !self.is_durable
-            && open.record.as_ref().is_some_and(|it| is_small || is_handing_over || is_holder(it))
+            && inner
+                .record
+                .as_ref()
+                .is_some_and(|it| is_small_cluster || is_handing_over || is_holder(it))
     }
 }

@@ -19,17 +19,17 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::time::Duration;
 
-use super::fence::allow;
-use super::place::MeetingPlace;
-use super::saved::{SIZE_MAX, create_private, too_large};
+use super::cluster_dir::ClusterDir;
+use super::fence::ignore_kind;
+use super::state_file::{SIZE_MAX, create_private, too_large};
 use crate::codec;
 use crate::command::{Entry, Level};
 use crate::consensus::Record;
 use crate::ids::{Branch, FormationId, NodeId};
 use crate::storage::Encoder;
 
-const BRANCH: &str = "branch";
-pub(super) const RECORDS: &str = "branch.json";
+const BRANCH_SUFFIX: &str = "branch";
+pub(super) const RECORDS_SUFFIX: &str = "branch.json";
 
 /// Names one journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +46,7 @@ impl JournalName {
     }
 
     /// Names the records that a node keeps with or without a journal.
-    pub(super) const fn trace(node: NodeId) -> Self {
+    pub(super) const fn records_only(node: NodeId) -> Self {
         Self { node, generation: 0, is_fenced: false }
     }
 
@@ -62,21 +62,21 @@ impl JournalName {
         self.file(&format!("epoch.{epoch}"))
     }
 
-    pub(super) fn file(self, ending: &str) -> String {
-        format!("{}.{}.{ending}", self.node, self.generation)
+    pub(super) fn file(self, suffix: &str) -> String {
+        format!("{}.{}.{suffix}", self.node, self.generation)
     }
 
     /// Tells whether both name one journal, before or after it was fenced.
-    pub(super) fn is(self, other: Self) -> bool {
+    pub(super) fn is_same(self, other: Self) -> bool {
         (self.node, self.generation) == (other.node, other.generation)
     }
 
     /// The journal to which a file belongs, also an unfinished one.
-    pub(super) fn of_file(file: &str) -> Option<Self> {
+    pub(super) fn from_file_name(file: &str) -> Option<Self> {
         let mut parts = file.split('.');
         let (node, generation) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
         let is_fenced = match parts.next()? {
-            "base" | "entries" | "epoch" | BRANCH => false,
+            "base" | "entries" | "epoch" | BRANCH_SUFFIX => false,
             "snapshot" | "log" => true,
             _ => return None,
         };
@@ -96,16 +96,12 @@ pub(super) struct JournalWriter {
 
 impl JournalWriter {
     /// Begins the entries behind the base that `record` describes.
-    pub(super) fn create(
-        place: &MeetingPlace,
-        name: JournalName,
-        record: &Record,
-    ) -> io::Result<Self> {
-        let mut file = create_private(&place.path().join(name.entries()))?;
+    pub(super) fn create(dir: &ClusterDir, name: JournalName, record: &Record) -> io::Result<Self> {
+        let mut file = create_private(&dir.path().join(name.entries()))?;
         let (encoder, head) = Encoder::begin(&codec::encode(&record.position.index));
         file.write_all(&head)?;
         let mut writer = Self { name, file, encoder, bytes: 0, formation: FormationId::NONE };
-        writer.describe(place, record)?;
+        writer.write_record(dir, record)?;
         Ok(writer)
     }
 
@@ -118,61 +114,69 @@ impl JournalWriter {
     }
 
     /// Writes the record that holds for the next entries, and the files that release 0.3.0 reads.
-    pub(super) fn describe(&mut self, place: &MeetingPlace, record: &Record) -> io::Result<()> {
+    pub(super) fn write_record(&mut self, dir: &ClusterDir, record: &Record) -> io::Result<()> {
         let formation = record.formation();
-        place.write_records(self.name, &[record])?;
+        dir.write_records(self.name, &[record])?;
         if std::mem::replace(&mut self.formation, formation) != formation {
-            create_private(&place.path().join(self.name.epoch(formation.epoch)))?;
-            create_private(&place.path().join(self.name.file(BRANCH)))?
+            create_private(&dir.path().join(self.name.epoch(formation.epoch)))?;
+            create_private(&dir.path().join(self.name.file(BRANCH_SUFFIX)))?
                 .write_all(formation.branch().to_string().as_bytes())?;
         }
         Ok(())
     }
 
     pub(super) fn append(&mut self, index: u64, entry: &Entry) -> io::Result<()> {
-        let piece = self.encoder.chunk(&codec::encode(&(index, entry)));
-        self.bytes = self.bytes.saturating_add(piece.len() as u64);
+        let chunk = self.encoder.chunk(&codec::encode(&(index, entry)));
+        self.bytes = self.bytes.saturating_add(chunk.len() as u64);
         if self.bytes > (SIZE_MAX * 2_u64).as_u64() {
             return Err(too_large(SIZE_MAX * 2_u64));
         }
-        self.file.write_all(&piece)
+        self.file.write_all(&chunk)
     }
 
     /// Gives the files their names for `level` too, so that the journal is whole under some name at each moment. Gives the name
     /// before, if it was another.
     pub(super) fn link(
         &mut self,
-        place: &MeetingPlace,
+        dir: &ClusterDir,
         level: Level,
     ) -> io::Result<Option<JournalName>> {
         let (old, new) = (self.name, JournalName::new(self.name.node, self.name.generation, level));
         if old.is_fenced || !new.is_fenced {
             return Ok(None);
         }
-        let path = |name| place.path().join(name);
+        let path = |name| dir.path().join(name);
         fs::hard_link(path(old.entries()), path(new.entries()))?;
         // A base that is still being written is renamed when it is whole.
-        allow(fs::hard_link(path(old.base()), path(new.base())), io::ErrorKind::NotFound)?;
+        ignore_kind(fs::hard_link(path(old.base()), path(new.base())), io::ErrorKind::NotFound)?;
         self.name = new;
         Ok(Some(old))
     }
 
     /// Marks its files as fresh. Fails when one is gone.
-    pub(super) fn touch(&self, place: &MeetingPlace) -> io::Result<()> {
+    pub(super) fn touch(&self, dir: &ClusterDir) -> io::Result<()> {
         let (name, epoch) = (self.name, self.formation.epoch);
-        let files =
-            [name.base(), name.entries(), name.epoch(epoch), name.file(BRANCH), name.file(RECORDS)];
-        files.iter().try_for_each(|file| place.touch(file))
+        let files = [
+            name.base(),
+            name.entries(),
+            name.epoch(epoch),
+            name.file(BRANCH_SUFFIX),
+            name.file(RECORDS_SUFFIX),
+        ];
+        files.iter().try_for_each(|file| dir.touch(file))
     }
 
     /// Makes the journal survive a power cut. Blocks.
-    pub(super) fn sync(&self, place: &MeetingPlace) -> io::Result<()> {
+    pub(super) fn sync(&self, dir: &ClusterDir) -> io::Result<()> {
         self.file.sync_data()?;
-        File::options().write(true).open(place.path().join(self.name.file(RECORDS)))?.sync_data()
+        File::options()
+            .write(true)
+            .open(dir.path().join(self.name.file(RECORDS_SUFFIX)))?
+            .sync_data()
     }
 }
 
-impl MeetingPlace {
+impl ClusterDir {
     pub(super) fn touch(&self, name: &str) -> io::Result<()> {
         let file = File::options().write(true).open(self.path().join(name))?;
         let modified = file.metadata()?.modified()?;
@@ -181,22 +185,22 @@ impl MeetingPlace {
 
     /// Replaces the records of a journal in one step.
     pub(super) fn write_records(&self, name: JournalName, records: &[&Record]) -> io::Result<()> {
-        let path = self.path().join(name.file(RECORDS));
-        let unfinished = path.with_added_extension("new");
-        create_private(&unfinished)?.write_all(&serde_json::to_vec(records)?)?;
-        fs::rename(unfinished, path)
+        let path = self.path().join(name.file(RECORDS_SUFFIX));
+        let temp_path = path.with_added_extension("new");
+        create_private(&temp_path)?.write_all(&serde_json::to_vec(records)?)?;
+        fs::rename(temp_path, path)
     }
 
     /// Returns the records of a journal. An earlier release writes none, and a power cut can leave
     /// the file empty.
     pub(super) fn read_records(&self, name: JournalName) -> Vec<Record> {
-        let bytes = fs::read(self.path().join(name.file(RECORDS))).unwrap_or_default();
+        let bytes = fs::read(self.path().join(name.file(RECORDS_SUFFIX))).unwrap_or_default();
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
     /// Returns the incarnation of a journal, as far as the files of release 0.3.0 name it.
     pub(super) fn formation_of(&self, name: JournalName) -> Option<FormationId> {
-        let branch = fs::read_to_string(self.path().join(name.file(BRANCH))).ok()?;
+        let branch = fs::read_to_string(self.path().join(name.file(BRANCH_SUFFIX))).ok()?;
         Branch::parse_at(&branch, self.epoch_of(name)?)
     }
 
@@ -205,13 +209,13 @@ impl MeetingPlace {
         let names = self.names().unwrap_or_default();
         names
             .iter()
-            .filter_map(|it| JournalName::of_file(it))
+            .filter_map(|it| JournalName::from_file_name(it))
             .filter(|it| it.generation > 0)
             .collect()
     }
 
     /// Lists those that a cluster may begin with.
-    pub(super) fn young_journals(&self, age_max: Duration) -> Vec<JournalName> {
+    pub(super) fn usable_journals(&self, age_max: Duration) -> Vec<JournalName> {
         let is_usable = |name: &JournalName| {
             self.path().join(name.base()).exists()
                 && self.age(&name.entries()).is_ok_and(|age| age < age_max)
@@ -220,11 +224,13 @@ impl MeetingPlace {
     }
 
     /// Removes the files of some journals, on another thread: large ones take long.
-    pub(super) async fn remove_journals(&self, is_meant: impl Fn(JournalName) -> bool) {
+    pub(super) async fn remove_journals(&self, should_remove: impl Fn(JournalName) -> bool) {
         let mut files = self.names().unwrap_or_default();
-        files.retain(|file| JournalName::of_file(file).is_some_and(&is_meant));
+        files.retain(|file| JournalName::from_file_name(file).is_some_and(&should_remove));
         // The base goes first: without it, the other files do not count.
-        files.sort_by_key(|file| JournalName::of_file(file).is_some_and(|it| it.base() != *file));
+        files.sort_by_key(|file| {
+            JournalName::from_file_name(file).is_some_and(|it| it.base() != *file)
+        });
         for file in files {
             let path = self.path().join(file);
             // Another process may have removed it. One that stays is found by the next look.
@@ -234,8 +240,8 @@ impl MeetingPlace {
 
     /// The last epoch that a journal has reached, if it tells.
     fn epoch_of(&self, name: JournalName) -> Option<u64> {
-        let start = name.file("epoch.");
+        let prefix = name.file("epoch.");
         let files = self.names().unwrap_or_default();
-        files.iter().filter_map(|file| file.strip_prefix(&start)?.parse().ok()).max()
+        files.iter().filter_map(|file| file.strip_prefix(&prefix)?.parse().ok()).max()
     }
 }

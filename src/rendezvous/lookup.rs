@@ -5,23 +5,23 @@
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
-use super::place::MeetingPlace;
+use super::cluster_dir::ClusterDir;
 use super::{Error, address};
 use crate::ids::Label;
 use crate::transport::Secret;
 
 /// A cluster with living processes of this user on this machine.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct LocalCluster {
     pub(crate) name: Label,
-    pub(crate) key: Key,
+    pub(crate) secret: SecretInfo,
     /// The cluster ports of those processes; there is at least one.
     pub(crate) addresses: Vec<SocketAddr>,
 }
 
 /// What the folder of a cluster tells about its secret.
 #[derive(Debug)]
-pub(crate) enum Key {
+pub(crate) enum SecretInfo {
     /// The secret itself, which the processes have made.
     Secret(Secret),
     /// The tags of the secrets that its URLs have had.
@@ -31,35 +31,35 @@ pub(crate) enum Key {
 }
 
 /// Lists the clusters in `folder` that have living processes, by name. A cluster whose folder cannot be read is left out.
-pub(crate) fn running(folder: &Path) -> Vec<Running> {
+pub(crate) fn running_clusters(folder: &Path) -> Vec<LocalCluster> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     paths.sort();
     let folders = paths.iter().filter(|path| path.is_dir());
-    folders.filter_map(|path| read(folder, path.file_name()?.to_str()?)).collect()
+    folders.filter_map(|path| read_cluster(folder, path.file_name()?.to_str()?)).collect()
 }
 
-fn read(outer: &Path, folder: &str) -> Option<Running> {
+fn read_cluster(root: &Path, folder: &str) -> Option<LocalCluster> {
     let (name, tag) =
         folder.split_once('.').map_or((folder, None), |(name, tag)| (name, Some(tag)));
     let name = name.parse().ok()?;
-    let place = MeetingPlace::open(outer, folder).ok()?;
-    let key = match tag {
-        Some(_) => Key::Tags(place.tags()),
-        None => place.secret().ok()?.map_or(Key::Unknown, Key::Secret),
+    let dir = ClusterDir::open(root, folder).ok()?;
+    let secret = match tag {
+        Some(_) => SecretInfo::Tags(dir.tags()),
+        None => dir.secret().ok()?.map_or(SecretInfo::Unknown, SecretInfo::Secret),
     };
-    let addresses = place.addresses().ok()?;
-    (!addresses.is_empty()).then_some(Running { name, key, addresses })
+    let addresses = dir.addresses().ok()?;
+    (!addresses.is_empty()).then_some(LocalCluster { name, secret, addresses })
 }
 
 /// Returns whether the folder of a cluster has a state that was stored recently.
 pub(crate) fn has_state(folder: &Path) -> bool {
-    let open = || MeetingPlace::open(folder.parent()?, folder.file_name()?.to_str()?).ok();
-    folder.is_dir() && open().is_some_and(|place| place.has_young_state(super::KEEP_STATE))
+    let open = || ClusterDir::open(folder.parent()?, folder.file_name()?.to_str()?).ok();
+    folder.is_dir() && open().is_some_and(|dir| dir.has_recent_state(super::DEFAULT_KEEP_STATE))
 }
 
 /// Binds any free UDP port, on the address by which this machine reaches `seeds`.
 pub(crate) fn socket_for(seeds: &[SocketAddr]) -> Result<(UdpSocket, SocketAddr), Error> {
-    let own = address::choose(seeds).map_err(Error::Address)?;
-    address::bind(SocketAddr::new(own.ip(), 0))
+    let local = address::choose(seeds).map_err(Error::Address)?;
+    address::bind(SocketAddr::new(local.ip(), 0))
 }

@@ -20,6 +20,7 @@
 //! ```
 
 mod address;
+mod cluster_dir;
 mod copies;
 mod doctor;
 mod error;
@@ -29,11 +30,10 @@ mod journal;
 mod journal_files;
 #[cfg(feature = "admin")]
 pub(crate) mod lookup;
-mod meet;
-mod place;
-mod saved;
-mod seat;
+mod registration;
 mod secrets;
+mod startup;
+mod state_file;
 #[cfg(test)]
 mod tests;
 
@@ -42,25 +42,25 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use self::cluster_dir::ClusterDir;
 pub use self::doctor::{Finding, Verdict, examine};
 #[cfg(feature = "admin")]
-pub(crate) use self::doctor::{OWN_ADDRESS, visit};
+pub(crate) use self::doctor::{OWN_ADDRESS, guest_transport};
 pub use self::error::Error;
 #[doc(hidden)]
 pub use self::fleet::assemble_in_fleet;
-pub use self::meet::Starter;
-use self::place::MeetingPlace;
+pub use self::startup::Starter;
 use crate::host;
 use crate::ids::Label;
 use crate::node::config::Url;
 use crate::node::{Config, Node, StartError};
 
 /// How long a process looks for its cluster before it gives up.
-const PATIENCE: Duration = Duration::from_secs(30);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// For how long a saved state may be taken over unless [`Options::keep_state`] says otherwise: the time of a deployment, in which
 /// all processes are stopped and others are started.
-const KEEP_STATE: Duration = Duration::from_secs(600);
+const DEFAULT_KEEP_STATE: Duration = Duration::from_secs(600);
 
 /// The environment variable that names the folder in which each cluster has a folder of its own.
 pub const FOLDER_VARIABLE: &str = "QUORATE_RENDEZVOUS";
@@ -140,7 +140,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { folder: None, keep_state: KEEP_STATE, url: None, is_local: false }
+        Self { folder: None, keep_state: DEFAULT_KEEP_STATE, url: None, is_local: false }
     }
 }
 
@@ -215,9 +215,9 @@ impl Options {
                 config.cluster.id = name;
                 return fleet::start(&folder, &url, config, self.keep_state).await;
             }
-            let place = MeetingPlace::open(&folder, name.as_str())?;
-            let config = fit(config, name, &place)?;
-            meet::meet(&place, &config, self.keep_state, PATIENCE).await
+            let dir = ClusterDir::open(&folder, name.as_str())?;
+            let config = adapt_config(config, name, &dir)?;
+            startup::join_or_bootstrap(&dir, &config, self.keep_state, JOIN_TIMEOUT).await
         })
     }
 }
@@ -234,9 +234,16 @@ pub fn assemble_in<'a>(
 ) -> BoxFuture<'a, Result<Node, Error>> {
     Box::pin(async move {
         let name = config.cluster.id.clone();
-        let place = MeetingPlace::open(folder, name.as_str())?;
-        let config = fit(config, name, &place)?;
-        meet::meet_on(&place, &config, (locks, starter), KEEP_STATE, PATIENCE).await
+        let dir = ClusterDir::open(folder, name.as_str())?;
+        let config = adapt_config(config, name, &dir)?;
+        startup::join_or_bootstrap_with(
+            &dir,
+            &config,
+            (locks, starter),
+            DEFAULT_KEEP_STATE,
+            JOIN_TIMEOUT,
+        )
+        .await
     })
 }
 
@@ -254,20 +261,20 @@ pub fn default_folder() -> Result<PathBuf, Error> {
 }
 
 /// Makes the configuration one of a cluster that meets in `place`.
-fn fit(mut config: Config, name: Label, place: &MeetingPlace) -> Result<Config, Error> {
+fn adapt_config(mut config: Config, name: Label, dir: &ClusterDir) -> Result<Config, Error> {
     let Config { cluster, node, .. } = &config;
-    for (key, is_given) in [
+    for (key, is_set) in [
         ("node.seeds", !node.seeds.is_empty()),
         ("node.data_dir", node.data_dir.is_some()),
         ("cluster.bootstrap_expect", cluster.bootstrap_expect != 1),
         ("cluster.join_only", cluster.join_only),
         ("node.vote", !node.vote),
     ] {
-        if is_given {
+        if is_set {
             return Err(Error::Key { key });
         }
     }
     config.cluster.id = name;
-    config.node.lock_dir.get_or_insert_with(|| place.path().to_owned());
+    config.node.lock_dir.get_or_insert_with(|| dir.path().to_owned());
     Ok(config)
 }

@@ -9,24 +9,24 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::place::MeetingPlace;
-use super::saved::STATE;
-use super::{Error, PATIENCE};
+use super::cluster_dir::ClusterDir;
+use super::state_file::STATE_FILE;
+use super::{Error, JOIN_TIMEOUT};
 use crate::host::{Folder, Share, Turn};
 use crate::ids::Label;
 use crate::node::Node;
 use crate::transport::Secret;
 
-const LINK: &str = "tag.";
+const LINK_PREFIX: &str = "tag.";
 /// How often links are written again, so that they survive a cleaner of temporary files.
-const RENEW: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(10);
+const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-impl MeetingPlace {
+impl ClusterDir {
     /// Returns the tags of all secrets that lead to this folder.
     pub(super) fn tags(&self) -> Vec<String> {
         let names = self.names().unwrap_or_default();
-        let linked = names.iter().filter_map(|name| name.strip_prefix(LINK));
+        let linked = names.iter().filter_map(|name| name.strip_prefix(LINK_PREFIX));
         self.first_tag().into_iter().chain(linked).map(str::to_owned).collect()
     }
 
@@ -35,9 +35,9 @@ impl MeetingPlace {
     }
 
     /// Returns whether a saved state or a journal here is younger than `age_max`. Changes no file.
-    pub(super) fn has_young_state(&self, age_max: Duration) -> bool {
-        self.age(STATE).is_ok_and(|age| age < age_max) && !self.has_marker()
-            || !self.young_journals(age_max).is_empty()
+    pub(super) fn has_recent_state(&self, age_max: Duration) -> bool {
+        self.age(STATE_FILE).is_ok_and(|age| age < age_max) && !self.has_marker()
+            || !self.usable_journals(age_max).is_empty()
     }
 
     fn is_in_use(&self) -> bool {
@@ -48,58 +48,56 @@ impl MeetingPlace {
 /// The folder that a process uses, and what it found beside it.
 #[derive(Debug)]
 pub(super) struct FleetFolder {
-    pub(super) place: MeetingPlace,
+    pub(super) dir: ClusterDir,
     /// The files that lead this process's secrets to `place`.
     links: Vec<String>,
     /// Another folder of the cluster, with a young state that no process uses.
-    abandoned: Option<MeetingPlace>,
+    abandoned: Option<ClusterDir>,
 }
 
 impl FleetFolder {
     /// Opens the folder that one of the secrets leads to, or creates one.
     pub(super) async fn open(
-        outer: &Path,
+        root: &Path,
         cluster: &Label,
         secret: &Secret,
         keep_state: Duration,
     ) -> Result<Self, Error> {
-        let (folder, tags, prefix) = (Folder::open(outer)?, secret.tags(), format!("{cluster}."));
+        let (folder, tags, prefix) = (Folder::open(root)?, secret.tags(), format!("{cluster}."));
         // Processes with the two secrets in different orders must not create two folders.
-        let _turn = if tags.len() > 1 { Some(take_turn(&folder, cluster).await?) } else { None };
+        let _lock =
+            if tags.len() > 1 { Some(lock_cluster_name(&folder, cluster).await?) } else { None };
         let mut names = folder.names()?;
-        names.retain(|name| name.starts_with(&prefix) && outer.join(name).is_dir());
+        names.retain(|name| name.starts_with(&prefix) && root.join(name).is_dir());
         names.sort();
         let mut others: Vec<_> =
-            names.iter().filter_map(|name| MeetingPlace::open(outer, name).ok()).collect();
-        let link = |tag: &String| format!("{LINK}{tag}");
+            names.iter().filter_map(|name| ClusterDir::open(root, name).ok()).collect();
+        let link = |tag: &String| format!("{LINK_PREFIX}{tag}");
         // Several match if a process has had the new secret alone too early. The older one is the fleet's.
         let matching = others.iter().filter(|it| it.tags().iter().any(|tag| tags.contains(tag)));
         let best = matching.max_by_key(|it| {
             let is_linked = tags.iter().any(|tag| it.path().join(link(tag)).exists());
             let created = it.path().metadata().and_then(|it| it.created()).ok();
-            (it.is_in_use(), it.has_young_state(keep_state), is_linked, Reverse(created))
+            (it.is_in_use(), it.has_recent_state(keep_state), is_linked, Reverse(created))
         });
-        let place = match best {
-            Some(place) => place.clone(),
-            None => MeetingPlace::open(outer, &format!("{prefix}{}", secret.tag()))?,
+        let dir = match best {
+            Some(dir) => dir.clone(),
+            None => ClusterDir::open(root, &format!("{prefix}{}", secret.tag()))?,
         };
-        others.retain(|other| other.path() != place.path());
+        others.retain(|other| other.path() != dir.path());
         for other in &others {
             tags.iter().try_for_each(|tag| other.remove(&link(tag)))?;
         }
-        let links = tags.iter().filter(|tag| place.first_tag() != Some(tag)).map(link).collect();
+        let links = tags.iter().filter(|tag| dir.first_tag() != Some(tag)).map(link).collect();
         let abandoned =
-            others.into_iter().find(|it| it.has_young_state(keep_state) && !it.is_in_use());
-        let opened = Self { place, links, abandoned };
+            others.into_iter().find(|it| it.has_recent_state(keep_state) && !it.is_in_use());
+        let opened = Self { dir, links, abandoned };
         opened.write_links()?;
         Ok(opened)
     }
 
     fn write_links(&self) -> Result<(), Error> {
-        Ok(self
-            .links
-            .iter()
-            .try_for_each(|link| Folder::open(self.place.path())?.write(link, ""))?)
+        Ok(self.links.iter().try_for_each(|link| Folder::open(self.dir.path())?.write(link, ""))?)
     }
 
     /// Reports a state of another secret, and keeps the links in place until the node ends.
@@ -110,7 +108,7 @@ impl FleetFolder {
                 other.path().display()
             );
             tracing::error!("{text}");
-            node.show_problem(text);
+            node.report_incident(text);
         }
         if self.links.is_empty() {
             return;
@@ -119,7 +117,7 @@ impl FleetFolder {
         tokio::spawn(async move {
             let mut has_ended = false;
             while !has_ended {
-                has_ended = tokio::time::timeout(RENEW, node.ends()).await.is_ok();
+                has_ended = tokio::time::timeout(REWRITE_INTERVAL, node.ends()).await.is_ok();
                 if let Err(error) = self.write_links() {
                     tracing::warn!(%error, "the next process may not find the state of this machine");
                 }
@@ -128,13 +126,13 @@ impl FleetFolder {
     }
 }
 
-async fn take_turn(outer: &Folder, cluster: &Label) -> Result<Turn, Error> {
-    let began = Instant::now();
-    while began.elapsed() < PATIENCE {
-        if let Some(turn) = outer.turn(&format!("{cluster}.turn"), Share::Alone)? {
+async fn lock_cluster_name(root: &Folder, cluster: &Label) -> Result<Turn, Error> {
+    let started = Instant::now();
+    while started.elapsed() < JOIN_TIMEOUT {
+        if let Some(turn) = root.turn(&format!("{cluster}.turn"), Share::Alone)? {
             return Ok(turn);
         }
-        sleep(POLL).await;
+        sleep(LOCK_POLL_INTERVAL).await;
     }
-    Err(Error::Late { folder: outer.path().to_owned(), members: 1, waited: began.elapsed() })
+    Err(Error::Late { folder: root.path().to_owned(), members: 1, waited: started.elapsed() })
 }

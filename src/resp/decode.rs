@@ -14,7 +14,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::inline;
 
 /// From how many bytes on an argument that is still arriving is not copied.
-pub(super) const LARGE: usize = 32 * 1024;
+pub(super) const LARGE_BULK: usize = 32 * 1024;
 
 /// What Redis itself takes at most for one argument by default: 512 MiB.
 const REDIS_BULK_MAX: i64 = 512 * 1024 * 1024;
@@ -145,7 +145,7 @@ pub struct Decoder {
     /// The length of the argument whose header was read.
     bulk: Option<usize>,
     /// Whether that argument has the buffer for itself.
-    alone: bool,
+    has_own_buffer: bool,
     /// How far into the buffer the end of the current line was looked for.
     scanned: usize,
     /// What the current request has cost so far.
@@ -155,9 +155,9 @@ pub struct Decoder {
 /// What a step found.
 enum Step {
     /// Goes on.
-    More,
+    Continue,
     /// Needs more bytes.
-    Starved,
+    NeedInput,
     /// Has a whole request.
     Request(Vec<Bytes>),
 }
@@ -172,7 +172,7 @@ impl Decoder {
             words: Vec::new(),
             missing: 0,
             bulk: None,
-            alone: false,
+            has_own_buffer: false,
             scanned: 0,
             size: 0,
         }
@@ -184,8 +184,8 @@ impl Decoder {
     }
 
     /// How many bytes the buffer must hold for the large argument that is arriving, if one is.
-    pub(crate) fn awaited(&self) -> Option<usize> {
-        self.bulk.filter(|_| self.alone).map(|length| length.saturating_add(2))
+    pub(crate) fn pending_bulk_len(&self) -> Option<usize> {
+        self.bulk.filter(|_| self.has_own_buffer).map(|length| length.saturating_add(2))
     }
 
     /// Takes the next request off the front of `buffer`: its words, the command's name first; at least one. `None` when
@@ -198,14 +198,14 @@ impl Decoder {
     pub fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         loop {
             let step = match (self.missing, buffer.first()) {
-                (0, None) => Step::Starved,
-                (0, Some(b'*')) => self.begin(buffer)?,
+                (0, None) => Step::NeedInput,
+                (0, Some(b'*')) => self.multibulk_header(buffer)?,
                 (0, Some(_)) => self.inline(buffer)?,
                 _ => self.arguments(buffer)?,
             };
             match step {
-                Step::More => {}
-                Step::Starved => return Ok(None),
+                Step::Continue => {}
+                Step::NeedInput => return Ok(None),
                 Step::Request(words) => {
                     refuse_http(&words)?;
                     return Ok(Some(words));
@@ -214,15 +214,15 @@ impl Decoder {
         }
     }
 
-    fn begin(&mut self, buffer: &mut BytesMut) -> Result<Step, ProtocolError> {
+    fn multibulk_header(&mut self, buffer: &mut BytesMut) -> Result<Step, ProtocolError> {
         let too_long = ProtocolError::MultibulkHeaderExceeded;
-        let Some(end) = self.find_header_end(buffer, too_long)? else { return Ok(Step::Starved) };
+        let Some(end) = self.find_header_end(buffer, too_long)? else { return Ok(Step::NeedInput) };
         let count = parse_integer(buffer.get(1..end).unwrap_or_default());
         buffer.advance(end.saturating_add(2));
         let count = count
             .filter(|count| i32::try_from(*count).is_ok())
             .ok_or(ProtocolError::MultibulkLength)?;
-        let Ok(missing) = usize::try_from(count) else { return Ok(Step::More) };
+        let Ok(missing) = usize::try_from(count) else { return Ok(Step::Continue) };
         if missing > UNAUTHENTICATED_ARGUMENTS_MAX && !self.authenticated {
             return Err(ProtocolError::UnauthenticatedMultibulkLength);
         }
@@ -236,25 +236,25 @@ impl Decoder {
         self.size = 0;
         // A claim of many is believed as they arrive.
         self.words = Vec::with_capacity(missing.min(16));
-        Ok(Step::More)
+        Ok(Step::Continue)
     }
 
     fn inline(&mut self, buffer: &mut BytesMut) -> Result<Step, ProtocolError> {
-        let unseen = buffer.get(self.scanned..).unwrap_or_default();
-        let found = memchr::memchr(b'\n', unseen).map(|at| self.scanned.saturating_add(at));
-        if found.unwrap_or(buffer.len()) > self.limits.inline_max {
+        let unscanned = buffer.get(self.scanned..).unwrap_or_default();
+        let line_end = memchr::memchr(b'\n', unscanned).map(|at| self.scanned.saturating_add(at));
+        if line_end.unwrap_or(buffer.len()) > self.limits.inline_max {
             return Err(ProtocolError::InlineExceeded);
         }
-        let Some(end) = found else {
+        let Some(end) = line_end else {
             self.scanned = buffer.len();
-            return Ok(Step::Starved);
+            return Ok(Step::NeedInput);
         };
         self.scanned = 0;
         let line = buffer.get(..end).unwrap_or_default();
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         let words = inline::split(line).map_err(|_| ProtocolError::UnbalancedQuotes)?;
         buffer.advance(end.saturating_add(1));
-        Ok(if words.is_empty() { Step::More } else { Step::Request(words) })
+        Ok(if words.is_empty() { Step::Continue } else { Step::Request(words) })
     }
 
     /// Takes as many arguments as are here; at least one is missing.
@@ -264,18 +264,18 @@ impl Decoder {
                 Some(length) => length,
                 None => match self.argument_header(buffer)? {
                     Some(length) => length,
-                    None => return Ok(Step::Starved),
+                    None => return Ok(Step::NeedInput),
                 },
             };
-            let whole = length.saturating_add(2);
-            if buffer.len() < whole {
-                if length >= LARGE && !self.alone {
+            let with_crlf = length.saturating_add(2);
+            if buffer.len() < with_crlf {
+                if length >= LARGE_BULK && !self.has_own_buffer {
                     *buffer = BytesMut::from(&buffer[..]);
-                    self.alone = true;
+                    self.has_own_buffer = true;
                 }
-                return Ok(Step::Starved);
+                return Ok(Step::NeedInput);
             }
-            if std::mem::take(&mut self.alone) {
+            if std::mem::take(&mut self.has_own_buffer) {
                 self.words.push(buffer.split_to(length).freeze());
                 buffer.advance(2);
                 if buffer.is_empty() {
@@ -284,7 +284,7 @@ impl Decoder {
                 }
             } else {
                 self.words.push(Bytes::copy_from_slice(buffer.get(..length).unwrap_or_default()));
-                buffer.advance(whole);
+                buffer.advance(with_crlf);
             }
             self.bulk = None;
             self.missing = self.missing.saturating_sub(1);
@@ -330,14 +330,16 @@ impl Decoder {
         buffer: &BytesMut,
         too_long: ProtocolError,
     ) -> Result<Option<usize>, ProtocolError> {
-        let unseen = buffer.get(self.scanned..).unwrap_or_default();
+        let unscanned = buffer.get(self.scanned..).unwrap_or_default();
         // Headers are too short for a search by vectors to pay.
-        let found =
-            unseen.iter().position(|byte| *byte == b'\r').map(|at| self.scanned.saturating_add(at));
-        if found.unwrap_or(buffer.len()) > self.limits.inline_max {
+        let line_end = unscanned
+            .iter()
+            .position(|byte| *byte == b'\r')
+            .map(|at| self.scanned.saturating_add(at));
+        if line_end.unwrap_or(buffer.len()) > self.limits.inline_max {
             return Err(too_long);
         }
-        match found {
+        match line_end {
             Some(end) if end.saturating_add(1) < buffer.len() => {
                 self.scanned = 0;
                 Ok(Some(end))

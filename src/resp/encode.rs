@@ -159,35 +159,35 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    fn aggregate(&mut self, mark: u8, count: usize) {
+    fn aggregate(&mut self, prefix: u8, count: usize) {
         match self.version {
             Version::Resp2 => self.length(b'*', count),
-            Version::Resp3 => self.length(mark, count),
+            Version::Resp3 => self.length(prefix, count),
         }
     }
 
-    fn length(&mut self, mark: u8, length: usize) {
-        self.header(mark, i64::try_from(length).unwrap_or(i64::MAX));
+    fn length(&mut self, prefix: u8, length: usize) {
+        self.header(prefix, i64::try_from(length).unwrap_or(i64::MAX));
     }
 
     /// Most numbers are small, and a line of a fixed length is written without a call.
-    fn header(&mut self, mark: u8, number: i64) {
-        let Ok(small) = u8::try_from(number) else { return self.long_header(mark, number) };
+    fn header(&mut self, prefix: u8, number: i64) {
+        let Ok(small) = u8::try_from(number) else { return self.long_header(prefix, number) };
         let (a, b, c) = (b'0' | (small / 100), b'0' | (small / 10 % 10), b'0' | (small % 10));
         match small {
-            0..10 => self.out.extend_from_slice(&[mark, c, b'\r', b'\n']),
-            10..100 => self.out.extend_from_slice(&[mark, b, c, b'\r', b'\n']),
-            100.. => self.out.extend_from_slice(&[mark, a, b, c, b'\r', b'\n']),
+            0..10 => self.out.extend_from_slice(&[prefix, c, b'\r', b'\n']),
+            10..100 => self.out.extend_from_slice(&[prefix, b, c, b'\r', b'\n']),
+            100.. => self.out.extend_from_slice(&[prefix, a, b, c, b'\r', b'\n']),
         }
     }
 
-    fn long_header(&mut self, mark: u8, number: i64) {
+    fn long_header(&mut self, prefix: u8, number: i64) {
         let mut line = [0u8; HEADER_MAX];
         let mut at = HEADER_MAX;
         let mut put = |byte: u8| {
             at = at.saturating_sub(1);
-            if let Some(place) = line.get_mut(at) {
-                *place = byte;
+            if let Some(slot) = line.get_mut(at) {
+                *slot = byte;
             }
         };
         put(b'\n');
@@ -203,13 +203,13 @@ impl<'a> Encoder<'a> {
         if number < 0 {
             put(b'-');
         }
-        put(mark);
+        put(prefix);
         self.out.extend_from_slice(line.get(at..).unwrap_or_default());
     }
 
-    fn line(&mut self, mark: u8, text: &[u8]) {
+    fn line(&mut self, prefix: u8, text: &[u8]) {
         self.out.reserve(text.len().saturating_add(3));
-        self.out.put_u8(mark);
+        self.out.put_u8(prefix);
         if memchr::memchr2(b'\r', b'\n', text).is_none() {
             self.out.extend_from_slice(text);
         } else {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 /// Quotes that do not close, or close in the middle of a word.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Unbalanced;
+pub(super) struct QuoteError;
 
 /// As [`split`], for other lines that Redis reads in this way. None if the quotes are unbalanced.
 pub(crate) fn split_words(line: &[u8]) -> Option<Vec<Bytes>> {
@@ -16,7 +16,7 @@ pub(crate) fn split_words(line: &[u8]) -> Option<Vec<Bytes>> {
 
 /// Splits `line`, without its end, into words. Double quotes know `\xHH`, `\n`, `\r`, `\t`, `\b`, `\a` and take any other
 /// escaped byte as it is; single quotes know `\'` only. Source: Redis 7.2, `sdssplitargs`.
-pub(super) fn split(line: &[u8]) -> Result<Vec<Bytes>, Unbalanced> {
+pub(super) fn split(line: &[u8]) -> Result<Vec<Bytes>, QuoteError> {
     // Redis works on C strings: what stands behind a zero byte is not seen.
     let mut rest = line.split(|byte| *byte == 0).next().unwrap_or(line);
     let mut words = Vec::new();
@@ -41,12 +41,12 @@ fn skip_spaces(bytes: &[u8]) -> &[u8] {
     bytes.get(start..).unwrap_or_default()
 }
 
-fn take_word(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
+fn take_word(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), QuoteError> {
     let mut word = Vec::new();
     while let Some((&byte, after)) = rest.split_first() {
         match byte {
-            b'"' => return closed(take_double_quoted(after, &mut word)?, word),
-            b'\'' => return closed(take_single_quoted(after, &mut word)?, word),
+            b'"' => return finish_quoted(take_double_quoted(after, &mut word)?, word),
+            b'\'' => return finish_quoted(take_single_quoted(after, &mut word)?, word),
             // Words end at these; a vertical tab inside a word is part of it.
             b' ' | b'\t' | b'\n' | b'\r' => return Ok((word, after)),
             _ => word.push(byte),
@@ -57,17 +57,17 @@ fn take_word(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
 }
 
 /// A closing quote must stand before a space or the end.
-fn closed(after: &[u8], word: Vec<u8>) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
+fn finish_quoted(after: &[u8], word: Vec<u8>) -> Result<(Vec<u8>, &[u8]), QuoteError> {
     match after.first() {
-        Some(byte) if !is_space(*byte) => Err(Unbalanced),
+        Some(byte) if !is_space(*byte) => Err(QuoteError),
         _ => Ok((word, after)),
     }
 }
 
-fn take_double_quoted<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], Unbalanced> {
+fn take_double_quoted<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], QuoteError> {
     loop {
         rest = match rest {
-            [] => return Err(Unbalanced),
+            [] => return Err(QuoteError),
             [b'"', after @ ..] => return Ok(after),
             [b'\\', b'x', high, low, after @ ..]
                 if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
@@ -94,10 +94,10 @@ fn take_double_quoted<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a 
     }
 }
 
-fn take_single_quoted<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], Unbalanced> {
+fn take_single_quoted<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], QuoteError> {
     loop {
         rest = match rest {
-            [] => return Err(Unbalanced),
+            [] => return Err(QuoteError),
             [b'\'', after @ ..] => return Ok(after),
             [b'\\', b'\'', after @ ..] => {
                 word.push(b'\'');
@@ -126,8 +126,8 @@ mod tests {
 
     #[track_caller]
     fn check(line: &str, words: &[&str]) {
-        let found = split(line.as_bytes()).unwrap();
-        assert_eq!(found, words, "{line}");
+        let actual = split(line.as_bytes()).unwrap();
+        assert_eq!(actual, words, "{line}");
     }
 
     #[test]
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn unbalanced_quotes_are_refused() {
         for line in ["set \"abc", "set 'abc'def 1", "set \"a\"b", "'", "\"\\", "\"\\\""] {
-            assert_eq!(split(line.as_bytes()), Err(Unbalanced), "{line}");
+            assert_eq!(split(line.as_bytes()), Err(QuoteError), "{line}");
         }
     }
 }

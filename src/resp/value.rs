@@ -131,7 +131,7 @@ fn header(line: &[u8], at: usize) -> Result<Header, ValueError> {
 
 /// Gives the length of the first reply in `bytes`, or nothing when it is not whole.
 fn measure(bytes: &[u8]) -> Result<Option<usize>, ValueError> {
-    let mut open = [0usize; DEPTH_MAX];
+    let mut pending = [0usize; DEPTH_MAX];
     let mut depth = 0usize;
     let mut at = 0usize;
     loop {
@@ -155,16 +155,16 @@ fn measure(bytes: &[u8]) -> Result<Option<usize>, ValueError> {
         }
         at = next;
         if children > 0 || is_attribute {
-            *open.get_mut(depth).ok_or(ValueError::TooDeep)? = children;
+            *pending.get_mut(depth).ok_or(ValueError::TooDeep)? = children;
             depth = depth.saturating_add(1);
             continue;
         }
         // A reply is whole; so are those that it was the last element of.
         loop {
             let Some(top) = depth.checked_sub(1) else { return Ok(Some(at)) };
-            let left = open.get_mut(top).ok_or(ValueError::TooDeep)?;
-            *left = left.saturating_sub(1);
-            if *left > 0 {
+            let remaining = pending.get_mut(top).ok_or(ValueError::TooDeep)?;
+            *remaining = remaining.saturating_sub(1);
+            if *remaining > 0 {
                 break;
             }
             depth = top;
@@ -176,15 +176,15 @@ fn measure(bytes: &[u8]) -> Result<Option<usize>, ValueError> {
 fn line_at(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, ValueError> {
     let rest = bytes.get(at..).unwrap_or_default();
     let Some(&mark) = rest.first() else { return Ok(None) };
-    let most = if matches!(mark, b'+' | b'-' | b'(' | b',') { LINE_MAX } else { HEADER_MAX };
-    let window = rest.get(..most.min(rest.len())).unwrap_or(rest);
+    let max_len = if matches!(mark, b'+' | b'-' | b'(' | b',') { LINE_MAX } else { HEADER_MAX };
+    let window = rest.get(..max_len.min(rest.len())).unwrap_or(rest);
     match memchr::memchr(b'\n', window) {
         Some(end) => {
             let line = window.get(..end).unwrap_or_default();
             let line = line.strip_suffix(b"\r").ok_or(ValueError::Malformed { mark, at })?;
             Ok(Some((line, at.saturating_add(end).saturating_add(1))))
         }
-        None if rest.len() >= most => Err(ValueError::Malformed { mark, at }),
+        None if rest.len() >= max_len => Err(ValueError::Malformed { mark, at }),
         None => Ok(None),
     }
 }
@@ -207,10 +207,10 @@ impl Reader {
         };
         let mark = line.first().copied().unwrap_or_default();
         let text = self.bytes.slice_ref(line.get(1..).unwrap_or_default());
-        let announced = header(line, at)?;
+        let kind = header(line, at)?;
         self.at = next;
         let malformed = ValueError::Malformed { mark, at };
-        match announced {
+        match kind {
             Header::Leaf => leaf(mark, text).ok_or(malformed),
             Header::Bytes(length) => {
                 let end = next.saturating_add(length);

@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::fault::Raised;
+use super::fault::ScriptError;
 use super::value::{Version, integer, text};
 use crate::command::script::ScriptName;
 use crate::command::table;
 use crate::command::users::User;
 
-pub(super) const WITHOUT_COMMAND: &str =
+pub(super) const MISSING_COMMAND: &str =
     "ERR Please specify at least one argument for this redis lib call";
 
 /// The version of Redis whose commands there are.
@@ -65,11 +65,11 @@ pub(super) fn library(lua: &Lua, protocol: &Protocol) -> mlua::Result<Table> {
     let protocol = protocol.clone();
     let set_version = move |lua: &Lua, arguments: MultiValue| {
         if arguments.len() != 1 {
-            return Err(Raised::reply("ERR redis.setresp() requires one argument."));
+            return Err(ScriptError::reply("ERR redis.setresp() requires one argument."));
         }
         let version = integer(lua, &arguments, 1, "setresp").unwrap_or(0);
         if version != 2 && version != 3 {
-            return Err(Raised::reply("ERR RESP version must be 2 or 3."));
+            return Err(ScriptError::reply("ERR RESP version must be 2 or 3."));
         }
         protocol.0.store(version == 3, Relaxed);
         Ok(())
@@ -80,46 +80,46 @@ pub(super) fn library(lua: &Lua, protocol: &Protocol) -> mlua::Result<Table> {
 
 fn sha1hex(_: &Lua, arguments: MultiValue) -> mlua::Result<String> {
     let [value] = arguments.as_slices().0 else {
-        return Err(Raised::reply("ERR wrong number of arguments"));
+        return Err(ScriptError::reply("ERR wrong number of arguments"));
     };
     Ok(ScriptName::of(&text(value).unwrap_or_default()).to_string())
 }
 
-fn single(lua: &Lua, field: &str, text: &[u8]) -> mlua::Result<Table> {
+fn reply_table(lua: &Lua, field: &str, text: &[u8]) -> mlua::Result<Table> {
     let table = lua.create_table_with_capacity(0, 1)?;
     table.raw_set(field, lua.create_string(text)?)?;
     Ok(table)
 }
 
-const WRONG: &[u8] = b"ERR wrong number or type of arguments";
+const BAD_ARGUMENTS: &[u8] = b"ERR wrong number or type of arguments";
 
 fn status_reply(lua: &Lua, arguments: MultiValue) -> mlua::Result<Table> {
     match arguments.as_slices().0 {
-        [Value::String(text)] => single(lua, "ok", &text.as_bytes()),
-        _ => single(lua, "err", WRONG),
+        [Value::String(text)] => reply_table(lua, "ok", &text.as_bytes()),
+        _ => reply_table(lua, "err", BAD_ARGUMENTS),
     }
 }
 
 /// The first word is the code of the error; a single word is none.
 fn error_reply(lua: &Lua, arguments: MultiValue) -> mlua::Result<Table> {
     let [Value::String(text)] = arguments.as_slices().0 else {
-        return single(lua, "err", WRONG);
+        return reply_table(lua, "err", BAD_ARGUMENTS);
     };
     let text = text.as_bytes();
     let text = text.strip_prefix(b"-").unwrap_or(&text);
     if text.contains(&b' ') {
-        return single(lua, "err", text);
+        return reply_table(lua, "err", text);
     }
-    single(lua, "err", &[b"ERR ", text].concat())
+    reply_table(lua, "err", &[b"ERR ", text].concat())
 }
 
 /// Writes a line to the log of the node that leads.
 fn log(lua: &Lua, arguments: MultiValue) -> mlua::Result<()> {
     if arguments.len() < 2 {
-        return Err(Raised::reply("ERR redis.log() requires two arguments or more."));
+        return Err(ScriptError::reply("ERR redis.log() requires two arguments or more."));
     }
     let level = integer(lua, &arguments, 1, "log")
-        .map_err(|_| Raised::reply("ERR First argument must be a number (log level)."))?;
+        .map_err(|_| ScriptError::reply("ERR First argument must be a number (log level)."))?;
     let words: Vec<_> = arguments.iter().skip(1).filter_map(text).collect();
     let line = String::from_utf8_lossy(&words.join(&b' ')).into_owned();
     match level {
@@ -127,17 +127,17 @@ fn log(lua: &Lua, arguments: MultiValue) -> mlua::Result<()> {
         1 => tracing::debug!(line, "a script says"),
         2 => tracing::info!(line, "a script says"),
         3 => tracing::warn!(line, "a script says"),
-        _ => return Err(Raised::reply("ERR Invalid debug level.")),
+        _ => return Err(ScriptError::reply("ERR Invalid debug level.")),
     }
     Ok(())
 }
 
 fn set_repl(lua: &Lua, arguments: MultiValue) -> mlua::Result<()> {
     if arguments.len() != 1 {
-        return Err(Raised::reply("ERR redis.set_repl() requires one argument."));
+        return Err(ScriptError::reply("ERR redis.set_repl() requires one argument."));
     }
     if !(0..=3).contains(&integer(lua, &arguments, 1, "set_repl").unwrap_or(0)) {
-        return Err(Raised::reply(
+        return Err(ScriptError::reply(
             "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
         ));
     }
@@ -145,17 +145,17 @@ fn set_repl(lua: &Lua, arguments: MultiValue) -> mlua::Result<()> {
 }
 
 /// The user of the running script, if that lacks any right.
-pub(super) struct RunsFor(pub(super) Option<Arc<User>>);
+pub(super) struct ScriptUser(pub(super) Option<Arc<User>>);
 
 /// Tells whether the script's user may run a command.
 fn acl_check(lua: &Lua, arguments: MultiValue) -> mlua::Result<bool> {
     let words = super::value::words(&arguments).unwrap_or_default();
     if words.is_empty() {
-        return Err(Raised::reply(WITHOUT_COMMAND));
+        return Err(ScriptError::reply(MISSING_COMMAND));
     }
     let Some(spec) = table::row_of(&words) else {
-        return Err(Raised::reply("ERR Invalid command passed to redis.acl_check_cmd()"));
+        return Err(ScriptError::reply("ERR Invalid command passed to redis.acl_check_cmd()"));
     };
-    let user = lua.app_data_ref::<RunsFor>().and_then(|runs| runs.0.clone());
+    let user = lua.app_data_ref::<ScriptUser>().and_then(|data| data.0.clone());
     Ok(user.is_none_or(|user| user.check(spec, &words).is_ok()))
 }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use mlua::{Lua, MultiValue, Table, Value};
 use parking_lot::Mutex;
 
-use super::fault::{NO_MEMORY, Raised};
+use super::fault::{NO_MEMORY, ScriptError};
 use super::json_read::Reader;
-use super::json_settings::{Invalid, Settings, excess};
-use super::value::{integer, significant, string, type_name};
+use super::json_settings::{NonFinite, Settings, depth_exceeded};
+use super::value::{format_g, integer, string, type_name};
 
 /// The settings of the library. They last as long as the script.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +30,7 @@ impl Json {
         library.raw_set("_VERSION", "2.1.0")?;
         let json = self.clone();
         let encode = move |lua: &Lua, arguments: MultiValue| {
-            let value = only(lua, &arguments, "encode")?;
+            let value = single_argument(lua, &arguments, "encode")?;
             let mut writer = Writer { lua, settings: *json.0.lock(), out: Vec::new(), memory_max };
             writer.value(value, 0)?;
             lua.create_string(writer.out)
@@ -38,30 +38,30 @@ impl Json {
         library.raw_set("encode", lua.create_function(encode)?)?;
         let json = self.clone();
         let decode = move |lua: &Lua, arguments: MultiValue| {
-            only(lua, &arguments, "decode")?;
+            single_argument(lua, &arguments, "decode")?;
             Reader::new(lua, &string(lua, &arguments, 1, "decode")?, *json.0.lock()).read()
         };
         library.raw_set("decode", lua.create_function(decode)?)?;
         let new = move |lua: &Lua, ()| Self::default().library(lua, memory_max);
         library.raw_set("new", lua.create_function(new)?)?;
-        self.numbers(lua, &library)?;
-        self.choices(lua, &library)?;
+        self.add_number_setters(lua, &library)?;
+        self.add_flag_setters(lua, &library)?;
         Ok(library)
     }
 
     /// The functions that set a number.
-    fn numbers(&self, lua: &Lua, library: &Table) -> mlua::Result<()> {
+    fn add_number_setters(&self, lua: &Lua, library: &Table) -> mlua::Result<()> {
         type Field = fn(&mut Settings) -> &mut i64;
         let settings: [(&'static str, i64, Field); 3] = [
             ("encode_max_depth", i32::MAX.into(), |settings| &mut settings.write_depth_max),
             ("decode_max_depth", i32::MAX.into(), |settings| &mut settings.read_depth_max),
             ("encode_number_precision", 14, |settings| &mut settings.digits),
         ];
-        for (name, most, field) in settings {
+        for (name, max, field) in settings {
             let json = self.clone();
             let set = move |lua: &Lua, arguments: MultiValue| {
                 let mut settings = json.0.lock();
-                number(lua, &arguments, 1, name, 1..=most, field(&mut settings))
+                number(lua, &arguments, 1, name, 1..=max, field(&mut settings))
             };
             library.raw_set(name, lua.create_function(set)?)?;
         }
@@ -69,15 +69,15 @@ impl Json {
     }
 
     /// The functions that choose.
-    fn choices(&self, lua: &Lua, library: &Table) -> mlua::Result<()> {
+    fn add_flag_setters(&self, lua: &Lua, library: &Table) -> mlua::Result<()> {
         let json = self.clone();
         let sparse = move |lua: &Lua, arguments: MultiValue| {
             let mut settings = json.0.lock();
             let name = "encode_sparse_array";
             flag(lua, &arguments, name, &mut settings.sparse_converts)?;
-            let any = 0..=i64::from(i32::MAX);
-            number(lua, &arguments, 2, name, any.clone(), &mut settings.sparse_ratio)?;
-            number(lua, &arguments, 3, name, any, &mut settings.sparse_safe)?;
+            let range = 0..=i64::from(i32::MAX);
+            number(lua, &arguments, 2, name, range.clone(), &mut settings.sparse_ratio)?;
+            number(lua, &arguments, 3, name, range, &mut settings.sparse_safe)?;
             Ok((settings.sparse_converts, settings.sparse_ratio, settings.sparse_safe))
         };
         library.raw_set("encode_sparse_array", lua.create_function(sparse)?)?;
@@ -96,31 +96,35 @@ impl Json {
         let json = self.clone();
         let invalid = move |lua: &Lua, arguments: MultiValue| {
             let (name, mut settings) = ("encode_invalid_numbers", json.0.lock());
-            let mut is_written = settings.writes_invalid == Invalid::Written;
+            let mut is_allowed = settings.writes_invalid == NonFinite::Allow;
             if let Some(Value::String(text)) = arguments.front()
                 && *text == "null"
             {
-                settings.writes_invalid = Invalid::Null;
+                settings.writes_invalid = NonFinite::Null;
             } else if !matches!(arguments.front(), None | Some(Value::Nil)) {
-                flag(lua, &arguments, name, &mut is_written)?;
+                flag(lua, &arguments, name, &mut is_allowed)?;
                 settings.writes_invalid =
-                    if is_written { Invalid::Written } else { Invalid::Refused };
+                    if is_allowed { NonFinite::Allow } else { NonFinite::Reject };
             }
             Ok(match settings.writes_invalid {
-                Invalid::Null => Value::String(lua.create_string("null")?),
-                other => Value::Boolean(other == Invalid::Written),
+                NonFinite::Null => Value::String(lua.create_string("null")?),
+                other => Value::Boolean(other == NonFinite::Allow),
             })
         };
         library.raw_set("encode_invalid_numbers", lua.create_function(invalid)?)
     }
 }
 
-fn only<'a>(lua: &Lua, arguments: &'a MultiValue, name: &str) -> mlua::Result<&'a Value> {
+fn single_argument<'a>(
+    lua: &Lua,
+    arguments: &'a MultiValue,
+    name: &str,
+) -> mlua::Result<&'a Value> {
     match arguments.as_slices().0 {
         [value] => Ok(value),
         _ => {
             let text = format!("bad argument #1 to '{name}' (expected 1 argument)");
-            Err(Raised::here(lua, text))
+            Err(ScriptError::at_call(lua, text))
         }
     }
 }
@@ -137,11 +141,10 @@ fn number(
     if !matches!(arguments.get(at - 1), None | Some(Value::Nil)) {
         let value = integer(lua, arguments, at, name)?;
         if !range.contains(&value) {
-            let (least, most) = range.into_inner();
-            let text = format!(
-                "bad argument #1 to '{name}' (expected integer between {least} and {most})"
-            );
-            return Err(Raised::here(lua, text));
+            let (min, max) = range.into_inner();
+            let text =
+                format!("bad argument #1 to '{name}' (expected integer between {min} and {max})");
+            return Err(ScriptError::at_call(lua, text));
         }
         *setting = value;
     }
@@ -159,7 +162,7 @@ fn flag(lua: &Lua, arguments: &MultiValue, name: &str, setting: &mut bool) -> ml
             other => {
                 let other = String::from_utf8_lossy(other);
                 let text = format!("bad argument #1 to '{name}' (invalid option '{other}')");
-                return Err(Raised::here(lua, text));
+                return Err(ScriptError::at_call(lua, text));
             }
         },
     }
@@ -174,9 +177,9 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn refuse(&self, value: &Value, why: &str) -> mlua::Error {
+    fn error(&self, value: &Value, reason: &str) -> mlua::Error {
         let kind = type_name(Some(value));
-        Raised::here(self.lua, format!("Cannot serialise {kind}: {why}"))
+        ScriptError::at_call(self.lua, format!("Cannot serialise {kind}: {reason}"))
     }
 
     fn value(&mut self, value: &Value, depth: i64) -> mlua::Result<()> {
@@ -191,7 +194,7 @@ impl Writer<'_> {
             Value::Table(table) => return self.table(value, table, depth + 1),
             Value::Nil => self.out.extend(b"null"),
             value if *value == Value::NULL => self.out.extend(b"null"),
-            value => return Err(self.refuse(value, "type not supported")),
+            value => return Err(self.error(value, "type not supported")),
         }
         Ok(())
     }
@@ -204,12 +207,12 @@ impl Writer<'_> {
         };
         let text = match self.settings.writes_invalid {
             _ if number.is_finite() => {
-                significant(number, usize::try_from(self.settings.digits).unwrap_or(14))
+                format_g(number, usize::try_from(self.settings.digits).unwrap_or(14))
             }
-            Invalid::Refused => return Err(self.refuse(value, "must not be NaN or Inf")),
-            Invalid::Null => "null".to_owned(),
-            Invalid::Written if number.is_nan() => "nan".to_owned(),
-            Invalid::Written => significant(number, 14),
+            NonFinite::Reject => return Err(self.error(value, "must not be NaN or Inf")),
+            NonFinite::Null => "null".to_owned(),
+            NonFinite::Allow if number.is_nan() => "nan".to_owned(),
+            NonFinite::Allow => format_g(number, 14),
         };
         self.out.extend(text.bytes());
         Ok(())
@@ -218,7 +221,7 @@ impl Writer<'_> {
     fn text(&mut self, text: &[u8]) {
         self.out.push(b'"');
         for byte in text {
-            let short = match byte {
+            let escape = match byte {
                 b'"' | b'\\' | b'/' => Some(*byte),
                 0x08 => Some(b'b'),
                 b'\t' => Some(b't'),
@@ -227,8 +230,8 @@ impl Writer<'_> {
                 b'\r' => Some(b'r'),
                 _ => None,
             };
-            match short {
-                Some(short) => self.out.extend([b'\\', short]),
+            match escape {
+                Some(escape) => self.out.extend([b'\\', escape]),
                 None if byte.is_ascii_control() => {
                     self.out.extend(format!("\\u{byte:04x}").bytes());
                 }
@@ -251,15 +254,15 @@ impl Writer<'_> {
         let Settings { sparse_converts, sparse_ratio, sparse_safe, .. } = self.settings;
         let is_sparse = sparse_ratio > 0 && last > count * sparse_ratio && last > sparse_safe;
         if is_array && is_sparse && !sparse_converts {
-            return Err(self.refuse(value, "excessively sparse array"));
+            return Err(self.error(value, "excessively sparse array"));
         }
         Ok((is_array && !is_sparse && last > 0).then_some(last))
     }
 
     fn table(&mut self, value: &Value, table: &Table, depth: i64) -> mlua::Result<()> {
-        if let Some(limit) = excess(depth, self.settings.write_depth_max) {
+        if let Some(limit) = depth_exceeded(depth, self.settings.write_depth_max) {
             let text = format!("Cannot serialise, excessive nesting ({depth}){limit}");
-            return Err(Raised::here(self.lua, text));
+            return Err(ScriptError::at_call(self.lua, text));
         }
         if let Some(len) = self.array_len(value, table)? {
             for at in 1..=len {
@@ -284,7 +287,7 @@ impl Writer<'_> {
                     self.number(&key)?;
                     self.out.push(b'"');
                 }
-                key => return Err(self.refuse(key, "table key must be a number or string")),
+                key => return Err(self.error(key, "table key must be a number or string")),
             }
             self.out.push(b':');
             self.value(&value, depth)?;

@@ -4,14 +4,14 @@
 
 use mlua::{Lua, Value};
 
-use super::fault::Raised;
-use super::json_settings::{Settings, excess};
+use super::fault::ScriptError;
+use super::json_settings::{Settings, depth_exceeded};
 
 /// What stands next, as errors name it.
 #[derive(Clone, Debug, PartialEq)]
 enum Token {
     /// One of `{}[]:,`.
-    Mark(u8),
+    Punct(u8),
     Text(Vec<u8>),
     Number(f64),
     Boolean(bool),
@@ -23,18 +23,18 @@ enum Token {
 impl Token {
     const fn name(&self) -> &'static str {
         match self {
-            Self::Mark(b'{') => "T_OBJ_BEGIN",
-            Self::Mark(b'}') => "T_OBJ_END",
-            Self::Mark(b'[') => "T_ARR_BEGIN",
-            Self::Mark(b']') => "T_ARR_END",
-            Self::Mark(b':') => "T_COLON",
-            Self::Mark(_) => "T_COMMA",
+            Self::Punct(b'{') => "T_OBJ_BEGIN",
+            Self::Punct(b'}') => "T_OBJ_END",
+            Self::Punct(b'[') => "T_ARR_BEGIN",
+            Self::Punct(b']') => "T_ARR_END",
+            Self::Punct(b':') => "T_COLON",
+            Self::Punct(_) => "T_COMMA",
             Self::Text(_) => "T_STRING",
             Self::Number(_) => "T_NUMBER",
             Self::Boolean(_) => "T_BOOLEAN",
             Self::Null => "T_NULL",
             Self::End => "T_END",
-            Self::Error(what) => what,
+            Self::Error(message) => message,
         }
     }
 }
@@ -45,13 +45,13 @@ pub(super) struct Reader<'a> {
     text: &'a [u8],
     at: usize,
     /// Where the last token begins.
-    begun: usize,
+    token_start: usize,
     settings: Settings,
 }
 
 impl<'a> Reader<'a> {
     pub(super) const fn new(lua: &'a Lua, text: &'a [u8], settings: Settings) -> Self {
-        Self { lua, text, at: 0, begun: 0, settings }
+        Self { lua, text, at: 0, token_start: 0, settings }
     }
 
     /// Reads the only value.
@@ -59,7 +59,10 @@ impl<'a> Reader<'a> {
         if let [first, second, ..] = self.text
             && (*first == 0 || *second == 0)
         {
-            return Err(Raised::here(self.lua, "JSON parser does not support UTF-16 or UTF-32"));
+            return Err(ScriptError::at_call(
+                self.lua,
+                "JSON parser does not support UTF-16 or UTF-32",
+            ));
         }
         let first = self.next();
         let value = self.value(first, 0)?;
@@ -69,10 +72,10 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn unexpected(&self, wanted: &str, found: &Token) -> mlua::Error {
-        let (found, place) = (found.name(), self.begun + 1);
-        let text = format!("Expected {wanted} but found {found} at character {place}");
-        Raised::here(self.lua, text)
+    fn unexpected(&self, expected: &str, found: &Token) -> mlua::Error {
+        let (found, position) = (found.name(), self.token_start + 1);
+        let text = format!("Expected {expected} but found {found} at character {position}");
+        ScriptError::at_call(self.lua, text)
     }
 
     fn peek(&self, ahead: usize) -> u8 {
@@ -83,7 +86,7 @@ impl<'a> Reader<'a> {
         while matches!(self.peek(0), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
         }
-        self.begun = self.at;
+        self.token_start = self.at;
         let rest = self.text.get(self.at..).unwrap_or_default();
         let words = [
             (&b"true"[..], Token::Boolean(true)),
@@ -96,9 +99,9 @@ impl<'a> Reader<'a> {
         }
         match self.peek(0) {
             0 => Token::End,
-            mark @ (b'{' | b'}' | b'[' | b']' | b':' | b',') => {
+            punct @ (b'{' | b'}' | b'[' | b']' | b':' | b',') => {
                 self.at += 1;
-                Token::Mark(mark)
+                Token::Punct(punct)
             }
             b'"' => self.string(),
             b'-' | b'0'..=b'9' => self.number(),
@@ -120,22 +123,22 @@ impl<'a> Reader<'a> {
             [b'+', digits @ ..] => (1.0, digits),
             digits => (1.0, digits),
         };
-        let signed = rest.len() - digits.len();
+        let sign_len = rest.len() - digits.len();
         let starts = |word: &[u8]| {
             digits.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
         };
-        let is_strange = starts(b"0x")
+        let is_non_standard = starts(b"0x")
             || starts(b"inf")
             || starts(b"nan")
             || rest.first() == Some(&b'+')
             || matches!(digits, [b'0', b'0'..=b'9', ..]);
-        if is_strange && !self.settings.reads_invalid {
+        if is_non_standard && !self.settings.reads_invalid {
             return Token::Error("invalid number");
         }
-        let strange =
+        let specials =
             [(&b"infinity"[..], f64::INFINITY), (b"inf", f64::INFINITY), (b"nan", f64::NAN)];
-        if let Some((word, number)) = strange.into_iter().find(|(word, _)| starts(word)) {
-            self.at += signed + word.len();
+        if let Some((word, number)) = specials.into_iter().find(|(word, _)| starts(word)) {
+            self.at += sign_len + word.len();
             return Token::Number(sign * number);
         }
         if starts(b"0x") {
@@ -144,7 +147,7 @@ impl<'a> Reader<'a> {
                 let digit = char::from(*digit).to_digit(16).unwrap_or(0);
                 (number * 16.0 + f64::from(digit), count + 1)
             });
-            self.at += signed + 2 + count;
+            self.at += sign_len + 2 + count;
             return Token::Number(sign * number);
         }
         let len = decimal_len(digits);
@@ -152,7 +155,7 @@ impl<'a> Reader<'a> {
             digits.get(..len).and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
         match number {
             Some(number) => {
-                self.at += signed + len;
+                self.at += sign_len + len;
                 Token::Number(sign * number)
             }
             None => Token::Error("invalid number"),
@@ -163,9 +166,9 @@ impl<'a> Reader<'a> {
         self.at += 1;
         let mut text = Vec::new();
         loop {
-            let failed = |reader: &mut Self, what| {
-                reader.begun = reader.at;
-                Token::Error(what)
+            let failed = |reader: &mut Self, message| {
+                reader.token_start = reader.at;
+                Token::Error(message)
             };
             match self.peek(0) {
                 b'"' => {
@@ -181,10 +184,10 @@ impl<'a> Reader<'a> {
                         b'n' => b'\n',
                         b'f' => 0x0c,
                         b'r' => b'\r',
-                        b'u' => match self.escaped() {
-                            Some((letter, len)) => {
+                        b'u' => match self.unicode_escape() {
+                            Some((ch, len)) => {
                                 let mut bytes = [0; 4];
-                                text.extend(letter.encode_utf8(&mut bytes).bytes());
+                                text.extend(ch.encode_utf8(&mut bytes).bytes());
                                 self.at += len;
                                 continue;
                             }
@@ -204,7 +207,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The letter of `\u…` here, and how long that is; two of them can be one letter.
-    fn escaped(&self) -> Option<(char, usize)> {
+    fn unicode_escape(&self) -> Option<(char, usize)> {
         let unit = |ahead: usize| {
             let digits = self.text.get(self.at + ahead..self.at + ahead + 4)?;
             digits
@@ -212,13 +215,13 @@ impl<'a> Reader<'a> {
                 .try_fold(0, |sum, digit| Some(sum * 16 + char::from(*digit).to_digit(16)?))
         };
         let first = unit(2)?;
-        if let Some(letter) = char::from_u32(first) {
-            return Some((letter, 6));
+        if let Some(ch) = char::from_u32(first) {
+            return Some((ch, 6));
         }
         let is_pair = first < 0xdc00 && self.peek(6) == b'\\' && self.peek(7) == b'u';
         let second = unit(8).filter(|second| is_pair && (0xdc00..0xe000).contains(second))?;
-        let letter = 0x1_0000 + ((first & 0x3ff) << 10) + (second & 0x3ff);
-        Some((char::from_u32(letter)?, 12))
+        let ch = 0x1_0000 + ((first & 0x3ff) << 10) + (second & 0x3ff);
+        Some((char::from_u32(ch)?, 12))
     }
 
     fn value(&mut self, token: Token, depth: i64) -> mlua::Result<Value> {
@@ -227,16 +230,16 @@ impl<'a> Reader<'a> {
             Token::Number(number) => Value::Number(number),
             Token::Boolean(value) => Value::Boolean(value),
             Token::Null => Value::NULL,
-            Token::Mark(mark @ (b'{' | b'[')) => {
+            Token::Punct(punct @ (b'{' | b'[')) => {
                 let depth = depth + 1;
-                if let Some(limit) = excess(depth, self.settings.read_depth_max) {
+                if let Some(limit) = depth_exceeded(depth, self.settings.read_depth_max) {
                     let text = format!(
                         "Found too many nested data structures ({depth}) at character {}{limit}",
                         self.at
                     );
-                    return Err(Raised::here(self.lua, text));
+                    return Err(ScriptError::at_call(self.lua, text));
                 }
-                if mark == b'{' { self.object(depth)? } else { self.array(depth)? }
+                if punct == b'{' { self.object(depth)? } else { self.array(depth)? }
             }
             other => return Err(self.unexpected("value", &other)),
         })
@@ -245,7 +248,7 @@ impl<'a> Reader<'a> {
     fn object(&mut self, depth: i64) -> mlua::Result<Value> {
         let table = self.lua.create_table()?;
         let mut token = self.next();
-        if token == Token::Mark(b'}') {
+        if token == Token::Punct(b'}') {
             return Ok(Value::Table(table));
         }
         loop {
@@ -254,14 +257,14 @@ impl<'a> Reader<'a> {
             };
             let key = self.lua.create_string(key)?;
             token = self.next();
-            if token != Token::Mark(b':') {
+            if token != Token::Punct(b':') {
                 return Err(self.unexpected("colon", &token));
             }
             token = self.next();
             table.raw_set(key, self.value(token, depth)?)?;
             match self.next() {
-                Token::Mark(b'}') => return Ok(Value::Table(table)),
-                Token::Mark(b',') => token = self.next(),
+                Token::Punct(b'}') => return Ok(Value::Table(table)),
+                Token::Punct(b',') => token = self.next(),
                 other => return Err(self.unexpected("comma or object end", &other)),
             }
         }
@@ -270,14 +273,14 @@ impl<'a> Reader<'a> {
     fn array(&mut self, depth: i64) -> mlua::Result<Value> {
         let table = self.lua.create_table()?;
         let mut token = self.next();
-        if token == Token::Mark(b']') {
+        if token == Token::Punct(b']') {
             return Ok(Value::Table(table));
         }
         for at in 1_i64.. {
             table.raw_set(at, self.value(token, depth)?)?;
             match self.next() {
-                Token::Mark(b']') => break,
-                Token::Mark(b',') => token = self.next(),
+                Token::Punct(b']') => break,
+                Token::Punct(b',') => token = self.next(),
                 other => return Err(self.unexpected("comma or array end", &other)),
             }
         }

@@ -13,15 +13,15 @@ pub(super) struct Settings {
     pub(super) read_depth_max: i64,
     pub(super) digits: i64,
     /// What becomes of numbers that JSON does not have.
-    pub(super) writes_invalid: Invalid,
+    pub(super) writes_invalid: NonFinite,
     pub(super) reads_invalid: bool,
     pub(super) keeps_buffer: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Invalid {
-    Refused,
-    Written,
+pub(super) enum NonFinite {
+    Reject,
+    Allow,
     Null,
 }
 
@@ -34,7 +34,7 @@ impl Default for Settings {
             write_depth_max: 1000,
             read_depth_max: 1000,
             digits: 14,
-            writes_invalid: Invalid::Refused,
+            writes_invalid: NonFinite::Reject,
             reads_invalid: true,
             keeps_buffer: true,
         }
@@ -45,8 +45,8 @@ impl Default for Settings {
 const DEPTH_MAX: i64 = 128;
 
 /// If `depth` is too deep, gives what the error says behind Redis' text.
-pub(super) fn excess(depth: i64, set: i64) -> Option<String> {
-    if depth > set {
+pub(super) fn depth_exceeded(depth: i64, configured: i64) -> Option<String> {
+    if depth > configured {
         return Some(String::new());
     }
     (depth > DEPTH_MAX).then(|| format!("; quorate allows {DEPTH_MAX} levels"))

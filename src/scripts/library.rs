@@ -12,9 +12,9 @@ use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{MultiValue, Table, Value};
 
-use super::fault::Raised;
-use super::limits::{Config, Limits, Watch, memory_is_up};
-use super::registration::{Header, Registered};
+use super::fault::ScriptError;
+use super::limits::{Config, Limits, Watch, out_of_memory};
+use super::registration::{Header, Registry};
 use super::sandbox::Sandbox;
 use super::{Engine, value};
 use crate::command::function::{BYTES_MAX, FUNCTIONS_MAX, Library, not_found, too_many};
@@ -41,7 +41,7 @@ fn refusal(text: &str) -> Failure {
 
 fn failure(error: &mlua::Error, memory_max: usize) -> Failure {
     match error {
-        mlua::Error::MemoryError(_) => Failure::Stopped(memory_is_up(memory_max)),
+        mlua::Error::MemoryError(_) => Failure::Stopped(out_of_memory(memory_max)),
         mlua::Error::SyntaxError { message, .. } => {
             refusal(&format!("Error compiling function: {message}"))
         }
@@ -51,12 +51,12 @@ fn failure(error: &mlua::Error, memory_max: usize) -> Failure {
 
 /// The libraries whose code has run in one Lua state.
 #[derive(Debug)]
-pub(super) struct Loaded {
+pub(super) struct LibraryCache {
     sandbox: Sandbox,
     /// Each function by its name in lower case.
     callbacks: Table,
     /// By the same names: the code of its library, and whether it only reads.
-    known: BTreeMap<String, (Bytes, bool)>,
+    functions: BTreeMap<String, (Bytes, bool)>,
     /// The size of all code that was kept, also of what was replaced since.
     bytes: usize,
 }
@@ -65,14 +65,14 @@ fn lower(name: &[u8]) -> String {
     String::from_utf8_lossy(name).to_ascii_lowercase()
 }
 
-impl Loaded {
+impl LibraryCache {
     fn new(limits: &Limits) -> mlua::Result<Self> {
         let sandbox = Sandbox::new(limits)?;
         let callbacks = sandbox.lua.create_table()?;
-        Ok(Self { sandbox, callbacks, known: BTreeMap::new(), bytes: 0 })
+        Ok(Self { sandbox, callbacks, functions: BTreeMap::new(), bytes: 0 })
     }
 
-    fn failed(&self, error: &mlua::Error) -> Failure {
+    fn to_failure(&self, error: &mlua::Error) -> Failure {
         failure(error, self.sandbox.memory_max)
     }
 
@@ -83,17 +83,17 @@ impl Loaded {
         }
         let Header { name, len } = Header::read(code)?;
         let lua = &self.sandbox.lua;
-        let mut registered = Registered::default();
-        let outcome = self.sandbox.clean().and_then(|()| {
+        let mut registry = Registry::default();
+        let outcome = self.sandbox.maybe_gc().and_then(|()| {
             let chunk = lua.load(code.get(len..).unwrap_or_default());
             let chunk =
                 chunk.set_name("@user_function").set_mode(ChunkMode::Text).into_function()?;
             let callbacks = lua.create_table()?;
             let (is_ok, raised) = lua.scope(|scope| {
                 let register = scope.create_function_mut(|_, arguments: MultiValue| {
-                    let added = registered.add(&arguments);
+                    let added = registry.add(&arguments);
                     let (name, callback) =
-                        added.map_err(|error| Raised::reply(error.to_string()))?;
+                        added.map_err(|error| ScriptError::reply(error.to_string()))?;
                     callbacks.raw_set(lower(&name), callback)
                 })?;
                 self.sandbox.register(chunk, register)
@@ -103,31 +103,32 @@ impl Loaded {
         if let Some(stopped) = self.sandbox.stop.take() {
             return Err(Failure::Stopped(stopped));
         }
-        let functions = registered.functions;
-        match outcome.map_err(|error| self.failed(&error))? {
+        let functions = registry.functions;
+        match outcome.map_err(|error| self.to_failure(&error))? {
             (_, Some(Value::Table(error))) => {
                 let text = error.raw_get::<Value>("err").ok().as_ref().and_then(value::text);
                 let text = String::from_utf8_lossy(&text.unwrap_or_default()).into_owned();
                 Err(refusal(&format!("Error registering functions: {text}")))
             }
-            (_, Some(_)) => Err(Failure::Stopped(memory_is_up(self.sandbox.memory_max))),
+            (_, Some(_)) => Err(Failure::Stopped(out_of_memory(self.sandbox.memory_max))),
             (_, None) if functions.is_empty() => Err(refusal("No functions registered")),
             (callbacks, None) => Ok((Library { name, code: code.clone(), functions }, callbacks)),
         }
     }
 
     /// Runs a library for its later calls.
-    fn keep(&mut self, code: &Bytes) -> Result<(), Failure> {
+    fn load(&mut self, code: &Bytes) -> Result<(), Failure> {
         // Libraries that were deleted are not told; they go when the cache exceeds what the keyspace can hold.
-        if self.bytes.saturating_add(code.len()) > BYTES_MAX || self.known.len() > FUNCTIONS_MAX {
-            (self.known, self.bytes) = (BTreeMap::new(), 0);
-            self.callbacks.clear().map_err(|error| self.failed(&error))?;
+        if self.bytes.saturating_add(code.len()) > BYTES_MAX || self.functions.len() > FUNCTIONS_MAX
+        {
+            (self.functions, self.bytes) = (BTreeMap::new(), 0);
+            self.callbacks.clear().map_err(|error| self.to_failure(&error))?;
         }
         let (library, callbacks) = self.run(code)?;
         let copy = |name: Value, callback: Value| self.callbacks.raw_set(name, callback);
-        callbacks.for_each(copy).map_err(|error| self.failed(&error))?;
+        callbacks.for_each(copy).map_err(|error| self.to_failure(&error))?;
         for function in &library.functions {
-            self.known.insert(lower(&function.name), (code.clone(), function.is_read_only()));
+            self.functions.insert(lower(&function.name), (code.clone(), function.is_read_only()));
         }
         self.bytes = self.bytes.saturating_add(code.len());
         Ok(())
@@ -135,18 +136,18 @@ impl Loaded {
 
     fn call(&mut self, run: &Run, code: &Bytes, calls: &mut dyn Calls) -> Result<Reply, Failure> {
         let name = lower(run.function().ok_or_else(not_found)?);
-        let is_same = |kept: &Bytes| std::ptr::eq(&**kept, &**code) || kept == code;
-        if !self.known.get(&name).is_some_and(|(kept, _)| is_same(kept)) {
-            self.keep(code)?;
+        let is_same = |cached: &Bytes| std::ptr::eq(&**cached, &**code) || cached == code;
+        if !self.functions.get(&name).is_some_and(|(cached, _)| is_same(cached)) {
+            self.load(code)?;
         }
-        let known = self.known.get(&name).filter(|(kept, _)| is_same(kept));
-        if known.ok_or_else(not_found)?.1 {
+        let entry = self.functions.get(&name).filter(|(cached, _)| is_same(cached));
+        if entry.ok_or_else(not_found)?.1 {
             calls.forbid_writes();
         } else if run.is_read_only {
             return Err(refusal("Can not execute a script with write flag using *_ro command."));
         }
-        let chosen = self.callbacks.raw_get(name).and_then(|it| self.sandbox.choose(it));
-        chosen.map_err(|error| self.failed(&error))?;
+        let result = self.callbacks.raw_get(name).and_then(|it| self.sandbox.set_callback(it));
+        result.map_err(|error| self.to_failure(&error))?;
         self.sandbox.run(run, calls).map_err(Failure::Stopped)
     }
 }
@@ -157,10 +158,10 @@ impl Engine {
         &mut self,
         code: &Bytes,
     ) -> Result<Result<Library, Error>, Stopped> {
-        self.with_libraries(|loaded| {
+        self.with_libraries(|cache| {
             // Its local variables start anew, also if its code is the same.
-            loaded.known.retain(|_, (kept, _)| kept != code);
-            Ok(loaded.run(code)?.0)
+            cache.functions.retain(|_, (cached, _)| cached != code);
+            Ok(cache.run(code)?.0)
         })
     }
 
@@ -171,20 +172,20 @@ impl Engine {
         code: &Bytes,
         calls: &mut dyn Calls,
     ) -> Result<Reply, Stopped> {
-        self.with_libraries(|loaded| loaded.call(run, code, calls)).map(Reply::from_result)
+        self.with_libraries(|cache| cache.call(run, code, calls)).map(Reply::from_result)
     }
 
     fn with_libraries<T>(
         &mut self,
-        work: impl FnOnce(&mut Loaded) -> Result<T, Failure>,
+        work: impl FnOnce(&mut LibraryCache) -> Result<T, Failure>,
     ) -> Result<Result<T, Error>, Stopped> {
         if let Err(error) = self.limits.watch.admit() {
             return Ok(Err(error));
         }
-        let loaded = self.libraries.take().map_or_else(|| Loaded::new(&self.limits), Ok);
-        let loaded = loaded.map_err(|error| failure(&error, self.limits.memory_max));
-        match loaded.and_then(|loaded| work(self.libraries.insert(loaded))) {
-            Ok(done) => Ok(Ok(done)),
+        let cache = self.libraries.take().map_or_else(|| LibraryCache::new(&self.limits), Ok);
+        let cache = cache.map_err(|error| failure(&error, self.limits.memory_max));
+        match cache.and_then(|cache| work(self.libraries.insert(cache))) {
+            Ok(value) => Ok(Ok(value)),
             Err(Failure::Refused(error)) => Ok(Err(error)),
             Err(Failure::Stopped(stopped)) => {
                 self.libraries = None;
@@ -199,9 +200,9 @@ const INSTRUCTIONS_MAX: u64 = 100_000_000;
 
 /// Counts the instructions of one library.
 #[derive(Debug, Default)]
-struct Instructions(AtomicU64);
+struct InstructionCounter(AtomicU64);
 
-impl Watch for Instructions {
+impl Watch for InstructionCounter {
     fn admit(&self) -> Result<(), Error> {
         self.0.store(0, Relaxed);
         Ok(())
@@ -218,7 +219,7 @@ impl Watch for Instructions {
 /// Runs the libraries of a file, before there is a leader. Blocks.
 pub(crate) fn read_libraries(codes: Vec<Bytes>) -> impl Iterator<Item = Result<Library, Error>> {
     let mut engine =
-        Engine::new(Limits::new(&Config::default(), Arc::new(Instructions::default())));
+        Engine::new(Limits::new(&Config::default(), Arc::new(InstructionCounter::default())));
     let check =
         move |code: Bytes| engine.check_library(&code).unwrap_or_else(|stopped| Err(stopped.error));
     codes.into_iter().map(check)

@@ -69,7 +69,7 @@ impl Limits {
 }
 
 /// The end of a script that wants more memory than there is.
-pub(super) fn memory_is_up(limit: usize) -> Stopped {
+pub(super) fn out_of_memory(limit: usize) -> Stopped {
     let text = format!(
         "ERR the script needs more than the {limit} bytes of memory that scripts may use (scripts.memory_max); it had no effect"
     );

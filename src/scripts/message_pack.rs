@@ -5,7 +5,7 @@
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::fault::{NO_MEMORY, Raised};
+use super::fault::{NO_MEMORY, ScriptError};
 use super::value::{integer, string};
 
 /// How deep tables nest that are written; what lies deeper is nil.
@@ -19,26 +19,26 @@ pub(super) fn library(lua: &Lua, memory_max: usize) -> mlua::Result<Table> {
     let pack = move |lua: &Lua, arguments: MultiValue| {
         if arguments.is_empty() {
             let text = "bad argument #0 to 'pack' (MessagePack pack needs input.)";
-            return Err(Raised::here(lua, text));
+            return Err(ScriptError::at_call(lua, text));
         }
         let mut out = Writer { out: Vec::new(), memory_max };
         arguments.iter().try_for_each(|value| out.value(value, 0))?;
         lua.create_string(out.out)
     };
     library.raw_set("pack", lua.create_function(pack)?)?;
-    let all = |lua: &Lua, arguments: MultiValue| unpack(lua, &arguments, None, 0);
-    library.raw_set("unpack", lua.create_function(all)?)?;
-    let one = |lua: &Lua, arguments: MultiValue| {
+    let unpack_all = |lua: &Lua, arguments: MultiValue| unpack(lua, &arguments, None, 0);
+    library.raw_set("unpack", lua.create_function(unpack_all)?)?;
+    let unpack_one = |lua: &Lua, arguments: MultiValue| {
         let offset = optional(lua, &arguments, 2)?;
         unpack(lua, &arguments, Some(1), offset)
     };
-    library.raw_set("unpack_one", lua.create_function(one)?)?;
-    let some = |lua: &Lua, arguments: MultiValue| {
+    library.raw_set("unpack_one", lua.create_function(unpack_one)?)?;
+    let unpack_limit = |lua: &Lua, arguments: MultiValue| {
         let limit = integer(lua, &arguments, 2, "unpack_limit")?;
         let offset = optional(lua, &arguments, 3)?;
         unpack(lua, &arguments, Some(limit), offset)
     };
-    library.raw_set("unpack_limit", lua.create_function(some)?)?;
+    library.raw_set("unpack_limit", lua.create_function(unpack_limit)?)?;
     library.raw_set("_NAME", "cmsgpack")?;
     library.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
     Ok(library)
@@ -73,17 +73,17 @@ impl Writer {
     }
 
     /// Writes a length: into its mark if it is small, else behind one that says how many bytes it has.
-    fn len(&mut self, len: usize, small: (u8, usize), marks: [u8; 3]) {
-        let [one, two, four] = marks;
-        if len < small.1 {
-            self.out.push(small.0 | u8::try_from(len).unwrap_or(0));
-        } else if let (Ok(len), true) = (u8::try_from(len), one != 0) {
-            self.out.extend([one, len]);
+    fn len(&mut self, len: usize, fix: (u8, usize), markers: [u8; 3]) {
+        let [marker8, marker16, marker32] = markers;
+        if len < fix.1 {
+            self.out.push(fix.0 | u8::try_from(len).unwrap_or(0));
+        } else if let (Ok(len), true) = (u8::try_from(len), marker8 != 0) {
+            self.out.extend([marker8, len]);
         } else if let Ok(len) = u16::try_from(len) {
-            self.out.push(two);
+            self.out.push(marker16);
             self.out.extend(len.to_be_bytes());
         } else {
-            self.out.push(four);
+            self.out.push(marker32);
             self.out.extend(u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes());
         }
     }
@@ -96,7 +96,7 @@ impl Writer {
     /// Writes a whole number in as few bytes as it takes.
     fn integer(&mut self, number: i64) {
         let bytes = number.to_be_bytes();
-        let (mark, width) = match number {
+        let (marker, width) = match number {
             -32..=0x7f => (None, 1),
             0x80..=0xff => (Some(0xcc), 1),
             0x100..=0xffff => (Some(0xcd), 2),
@@ -107,18 +107,18 @@ impl Writer {
             -0x8000_0000..=-0x8001 => (Some(0xd2), 4),
             _ => (Some(0xd3), 8),
         };
-        self.out.extend(mark);
+        self.out.extend(marker);
         self.out.extend(bytes.get(8 - width..).unwrap_or_default());
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "what is lost is looked at")]
     fn number(&mut self, number: f64) {
-        let (whole, short) = (number as i64, number as f32);
-        if whole as f64 == number && whole != i64::MAX {
-            self.integer(whole);
-        } else if f64::from(short) == number {
+        let (integer, float) = (number as i64, number as f32);
+        if integer as f64 == number && integer != i64::MAX {
+            self.integer(integer);
+        } else if f64::from(float) == number {
             self.out.push(0xca);
-            self.out.extend(short.to_be_bytes());
+            self.out.extend(float.to_be_bytes());
         } else {
             self.out.push(0xcb);
             self.out.extend(number.to_be_bytes());
@@ -164,21 +164,21 @@ fn unpack(
     let len = data.len();
     let (Ok(start), true) = (usize::try_from(offset), limit.unwrap_or(0) >= 0) else {
         let text = format!("Invalid request to unpack with offset of {offset} and limit of {len}.");
-        return Err(Raised::here(lua, text));
+        return Err(ScriptError::at_call(lua, text));
     };
     if start > len {
         let text = format!("Start offset {start} greater than input length {len}.");
-        return Err(Raised::here(lua, text));
+        return Err(ScriptError::at_call(lua, text));
     }
     // Neither a limit nor an offset asks for everything.
     let limit = limit.filter(|limit| *limit != 0 || start != 0);
-    let most = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(0));
+    let max_values = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(0));
     let mut reader = Reader { lua, data: &data, at: start };
     let mut values = MultiValue::new();
-    while reader.at < len && values.len() < most {
+    while reader.at < len && values.len() < max_values {
         if values.len() >= VALUES_MAX {
             let text = "too many return values at once; use unpack_one or unpack_limit instead.";
-            return Err(Raised::here(lua, text));
+            return Err(ScriptError::at_call(lua, text));
         }
         values.push_back(reader.value(0)?);
     }
@@ -201,9 +201,9 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn take(&mut self, count: usize) -> mlua::Result<&'a [u8]> {
         let end = self.at.saturating_add(count);
-        let taken = self.data.get(self.at..end);
+        let bytes = self.data.get(self.at..end);
         self.at = end;
-        taken.ok_or_else(|| Raised::here(self.lua, "Missing bytes in input."))
+        bytes.ok_or_else(|| ScriptError::at_call(self.lua, "Missing bytes in input."))
     }
 
     fn unsigned(&mut self, width: usize) -> mlua::Result<u64> {
@@ -227,37 +227,37 @@ impl<'a> Reader<'a> {
 
     fn value(&mut self, depth: usize) -> mlua::Result<Value> {
         if depth > READ_DEPTH_MAX {
-            return Err(Raised::here(self.lua, "Bad data format in input."));
+            return Err(ScriptError::at_call(self.lua, "Bad data format in input."));
         }
-        let mark = self.take(1)?.first().copied().unwrap_or(0);
-        Ok(match mark {
-            0..=0x7f => Value::Integer(i64::from(mark)),
-            0xe0.. => Value::Integer(i64::from(mark.cast_signed())),
-            0x80..=0x8f => self.map(usize::from(mark & 0xf), depth)?,
-            0x90..=0x9f => self.array(usize::from(mark & 0xf), depth)?,
-            0xa0..=0xbf => self.text(usize::from(mark & 0x1f))?,
+        let marker = self.take(1)?.first().copied().unwrap_or(0);
+        Ok(match marker {
+            0..=0x7f => Value::Integer(i64::from(marker)),
+            0xe0.. => Value::Integer(i64::from(marker.cast_signed())),
+            0x80..=0x8f => self.map(usize::from(marker & 0xf), depth)?,
+            0x90..=0x9f => self.array(usize::from(marker & 0xf), depth)?,
+            0xa0..=0xbf => self.text(usize::from(marker & 0x1f))?,
             0xc0 => Value::Nil,
-            0xc2 | 0xc3 => Value::Boolean(mark == 0xc3),
+            0xc2 | 0xc3 => Value::Boolean(marker == 0xc3),
             0xca => {
                 let bits = u32::try_from(self.unsigned(4)?).unwrap_or(0);
                 Value::Number(f64::from(f32::from_bits(bits)))
             }
             0xcb => Value::Number(f64::from_bits(self.unsigned(8)?)),
-            0xcc..=0xcf => Value::Number(self.unsigned(1 << (mark - 0xcc))? as f64),
-            0xd0..=0xd3 => self.signed(1 << (mark - 0xd0))?,
+            0xcc..=0xcf => Value::Number(self.unsigned(1 << (marker - 0xcc))? as f64),
+            0xd0..=0xd3 => self.signed(1 << (marker - 0xd0))?,
             0xd9..=0xdb => {
-                let len = self.size(1 << (mark - 0xd9))?;
+                let len = self.size(1 << (marker - 0xd9))?;
                 self.text(len)?
             }
             0xdc | 0xdd => {
-                let len = self.size(if mark == 0xdc { 2 } else { 4 })?;
+                let len = self.size(if marker == 0xdc { 2 } else { 4 })?;
                 self.array(len, depth)?
             }
             0xde | 0xdf => {
-                let len = self.size(if mark == 0xde { 2 } else { 4 })?;
+                let len = self.size(if marker == 0xde { 2 } else { 4 })?;
                 self.map(len, depth)?
             }
-            _ => return Err(Raised::here(self.lua, "Bad data format in input.")),
+            _ => return Err(ScriptError::at_call(self.lua, "Bad data format in input.")),
         })
     }
 

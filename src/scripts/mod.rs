@@ -10,7 +10,6 @@
 )]
 
 mod api;
-mod binary;
 mod bits;
 mod fault;
 mod json;
@@ -24,14 +23,15 @@ mod random;
 mod registration;
 mod sandbox;
 mod shebang;
+mod string_lib;
+mod struct_pack;
 #[cfg(test)]
 mod tests;
-mod text;
 mod value;
 
 use bytes::Bytes;
 
-use self::library::Loaded;
+use self::library::LibraryCache;
 pub(crate) use self::library::read_libraries;
 pub use self::limits::{Config, Limits, Watch};
 use self::sandbox::Sandbox;
@@ -48,7 +48,7 @@ pub struct Engine {
     /// None before the first script, and after one that was stopped.
     sandbox: Option<Sandbox>,
     /// The same for functions.
-    libraries: Option<Loaded>,
+    libraries: Option<LibraryCache>,
 }
 
 impl Engine {

@@ -11,11 +11,11 @@ const CAPTURES_MAX: usize = 32;
 /// How deep a match may nest; Lua 5.4 allows as much.
 const DEPTH_MAX: usize = 200;
 /// How many steps are taken between two looks at the time.
-const LOOK: u32 = 10_000;
+const CHECK_INTERVAL: u32 = 10_000;
 
 /// Why there is no answer.
 #[derive(Debug)]
-pub(super) enum Fault<E> {
+pub(super) enum MatchError<E> {
     /// The pattern is wrong.
     Pattern(&'static str),
     /// The caller stopped the match.
@@ -28,13 +28,13 @@ pub(super) enum Capture {
     /// A part of the text.
     Text(Range<usize>),
     /// A place, from 1.
-    Place(usize),
+    Position(usize),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Len {
     Unfinished,
-    Place,
+    Position,
     Bytes(usize),
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Matcher<'a, E> {
     depth: usize,
     steps: u32,
     /// Told after so many steps; its error ends the match.
-    look: &'a mut dyn FnMut(u32) -> Result<(), E>,
+    check: &'a mut dyn FnMut(u32) -> Result<(), E>,
 }
 
 impl<'a, E> Matcher<'a, E> {
@@ -56,13 +56,13 @@ impl<'a, E> Matcher<'a, E> {
         text: &'a [u8],
         pattern: &'a [u8],
         may_anchor: bool,
-        look: &'a mut dyn FnMut(u32) -> Result<(), E>,
+        check: &'a mut dyn FnMut(u32) -> Result<(), E>,
     ) -> Self {
         // A pattern ends with its first zero.
         let pattern = pattern.split(|byte| *byte == 0).next().unwrap_or_default();
         let anchored = pattern.strip_prefix(b"^").filter(|_| may_anchor);
         let (pattern, is_anchored) = (anchored.unwrap_or(pattern), anchored.is_some());
-        Self { text, pattern, is_anchored, captures: Vec::new(), depth: 0, steps: 0, look }
+        Self { text, pattern, is_anchored, captures: Vec::new(), depth: 0, steps: 0, check }
     }
 
     pub(super) const fn is_anchored(&self) -> bool {
@@ -75,7 +75,7 @@ impl<'a, E> Matcher<'a, E> {
     }
 
     /// Finds the first match that begins at `from` or later.
-    pub(super) fn find(&mut self, from: usize) -> Result<Option<Range<usize>>, Fault<E>> {
+    pub(super) fn find(&mut self, from: usize) -> Result<Option<Range<usize>>, MatchError<E>> {
         let last = if self.is_anchored { from } else { self.text.len() };
         for start in from..=last {
             self.captures.clear();
@@ -87,7 +87,7 @@ impl<'a, E> Matcher<'a, E> {
     }
 
     /// The captures of the last match; the match itself where there are none.
-    pub(super) fn captured(&self, whole: &Range<usize>) -> Result<Vec<Capture>, Fault<E>> {
+    pub(super) fn captured(&self, whole: &Range<usize>) -> Result<Vec<Capture>, MatchError<E>> {
         if self.captures.is_empty() {
             return Ok(vec![Capture::Text(whole.clone())]);
         }
@@ -95,22 +95,26 @@ impl<'a, E> Matcher<'a, E> {
     }
 
     /// One of them, from 0.
-    pub(super) fn capture(&self, number: usize, whole: &Range<usize>) -> Result<Capture, Fault<E>> {
+    pub(super) fn capture(
+        &self,
+        number: usize,
+        whole: &Range<usize>,
+    ) -> Result<Capture, MatchError<E>> {
         match self.captures.get(number) {
             None if number == 0 => Ok(Capture::Text(whole.clone())),
-            None => Err(Fault::Pattern("invalid capture index")),
-            Some((_, Len::Unfinished)) => Err(Fault::Pattern("unfinished capture")),
-            Some((start, Len::Place)) => Ok(Capture::Place(start + 1)),
+            None => Err(MatchError::Pattern("invalid capture index")),
+            Some((_, Len::Unfinished)) => Err(MatchError::Pattern("unfinished capture")),
+            Some((start, Len::Position)) => Ok(Capture::Position(start + 1)),
             Some((start, Len::Bytes(len))) => Ok(Capture::Text(*start..start + len)),
         }
     }
 
-    fn step(&mut self) -> Result<(), Fault<E>> {
+    fn step(&mut self) -> Result<(), MatchError<E>> {
         // One step can walk through a long set of the pattern.
-        self.steps += 1 + u32::try_from(self.pattern.len() / 1024).unwrap_or(LOOK);
-        if self.steps >= LOOK {
+        self.steps += 1 + u32::try_from(self.pattern.len() / 1024).unwrap_or(CHECK_INTERVAL);
+        if self.steps >= CHECK_INTERVAL {
             self.steps = 0;
-            (self.look)(LOOK).map_err(Fault::Stopped)?;
+            (self.check)(CHECK_INTERVAL).map_err(MatchError::Stopped)?;
         }
         Ok(())
     }
@@ -120,22 +124,22 @@ impl<'a, E> Matcher<'a, E> {
     }
 
     /// Matches the pattern from `p` on with the text from `s` on; gives the end of the match.
-    fn run(&mut self, s: usize, p: usize) -> Result<Option<usize>, Fault<E>> {
+    fn run(&mut self, s: usize, p: usize) -> Result<Option<usize>, MatchError<E>> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(Fault::Pattern("pattern too complex"));
+            return Err(MatchError::Pattern("pattern too complex"));
         }
-        let end = self.run_here(s, p);
+        let end = self.run_inner(s, p);
         self.depth -= 1;
         end
     }
 
-    fn run_here(&mut self, mut s: usize, mut p: usize) -> Result<Option<usize>, Fault<E>> {
+    fn run_inner(&mut self, mut s: usize, mut p: usize) -> Result<Option<usize>, MatchError<E>> {
         loop {
             self.step()?;
             match (self.byte(p), self.byte(p + 1)) {
                 (None, _) => return Ok(Some(s)),
-                (Some(b'('), Some(b')')) => return self.open(s, p + 2, Len::Place),
+                (Some(b'('), Some(b')')) => return self.open(s, p + 2, Len::Position),
                 (Some(b'('), _) => return self.open(s, p + 1, Len::Unfinished),
                 (Some(b')'), _) => return self.close(s, p + 1),
                 (Some(b'$'), None) => return Ok((s == self.text.len()).then_some(s)),
@@ -146,7 +150,7 @@ impl<'a, E> Matcher<'a, E> {
                 (Some(b'%'), Some(b'f')) => {
                     p += 2;
                     if self.byte(p) != Some(b'[') {
-                        return Err(Fault::Pattern("missing '[' after '%f' in pattern"));
+                        return Err(MatchError::Pattern("missing '[' after '%f' in pattern"));
                     }
                     let end = self.class_end(p)?;
                     let before = s.checked_sub(1).and_then(|at| self.text.get(at));
@@ -158,25 +162,25 @@ impl<'a, E> Matcher<'a, E> {
                     }
                     p = end;
                 }
-                (Some(b'%'), Some(digit @ b'0'..=b'9')) => match self.repeated(s, digit)? {
+                (Some(b'%'), Some(digit @ b'0'..=b'9')) => match self.backref(s, digit)? {
                     Some(end) => (s, p) = (end, p + 2),
                     None => return Ok(None),
                 },
                 (Some(_), _) => {
                     let end = self.class_end(p)?;
-                    let is_one = self.is_one(s, p, end);
+                    let is_match = self.single_match(s, p, end);
                     match self.byte(end) {
                         Some(b'?') => {
-                            if is_one && let Some(found) = self.run(s + 1, end + 1)? {
-                                return Ok(Some(found));
+                            if is_match && let Some(match_end) = self.run(s + 1, end + 1)? {
+                                return Ok(Some(match_end));
                             }
                             p = end + 1;
                         }
-                        Some(b'*') => return self.longest(s, p, end),
-                        Some(b'+') if is_one => return self.longest(s + 1, p, end),
+                        Some(b'*') => return self.max_expand(s, p, end),
+                        Some(b'+') if is_match => return self.max_expand(s + 1, p, end),
                         Some(b'+') => return Ok(None),
-                        Some(b'-') => return self.shortest(s, p, end),
-                        _ if is_one => (s, p) = (s + 1, end),
+                        Some(b'-') => return self.min_expand(s, p, end),
+                        _ if is_match => (s, p) = (s + 1, end),
                         _ => return Ok(None),
                     }
                 }
@@ -184,79 +188,89 @@ impl<'a, E> Matcher<'a, E> {
         }
     }
 
-    fn longest(&mut self, s: usize, p: usize, end: usize) -> Result<Option<usize>, Fault<E>> {
+    fn max_expand(
+        &mut self,
+        s: usize,
+        p: usize,
+        end: usize,
+    ) -> Result<Option<usize>, MatchError<E>> {
         let mut count = 0;
-        while self.is_one(s + count, p, end) {
+        while self.single_match(s + count, p, end) {
             self.step()?;
             count += 1;
         }
         for count in (0..=count).rev() {
-            if let Some(found) = self.run(s + count, end + 1)? {
-                return Ok(Some(found));
+            if let Some(match_end) = self.run(s + count, end + 1)? {
+                return Ok(Some(match_end));
             }
         }
         Ok(None)
     }
 
-    fn shortest(&mut self, mut s: usize, p: usize, end: usize) -> Result<Option<usize>, Fault<E>> {
+    fn min_expand(
+        &mut self,
+        mut s: usize,
+        p: usize,
+        end: usize,
+    ) -> Result<Option<usize>, MatchError<E>> {
         loop {
-            if let Some(found) = self.run(s, end + 1)? {
-                return Ok(Some(found));
+            if let Some(match_end) = self.run(s, end + 1)? {
+                return Ok(Some(match_end));
             }
-            if !self.is_one(s, p, end) {
+            if !self.single_match(s, p, end) {
                 return Ok(None);
             }
             s += 1;
         }
     }
 
-    fn open(&mut self, s: usize, p: usize, len: Len) -> Result<Option<usize>, Fault<E>> {
+    fn open(&mut self, s: usize, p: usize, len: Len) -> Result<Option<usize>, MatchError<E>> {
         if self.captures.len() >= CAPTURES_MAX {
-            return Err(Fault::Pattern("too many captures"));
+            return Err(MatchError::Pattern("too many captures"));
         }
         self.captures.push((s, len));
-        let found = self.run(s, p)?;
-        if found.is_none() {
+        let match_end = self.run(s, p)?;
+        if match_end.is_none() {
             self.captures.pop();
         }
-        Ok(found)
+        Ok(match_end)
     }
 
-    fn close(&mut self, s: usize, p: usize) -> Result<Option<usize>, Fault<E>> {
+    fn close(&mut self, s: usize, p: usize) -> Result<Option<usize>, MatchError<E>> {
         let open = self.captures.iter().rposition(|(_, len)| *len == Len::Unfinished);
-        let open = open.ok_or(Fault::Pattern("invalid pattern capture"))?;
+        let open = open.ok_or(MatchError::Pattern("invalid pattern capture"))?;
         if let Some((start, len)) = self.captures.get_mut(open) {
             *len = Len::Bytes(s - *start);
         }
-        let found = self.run(s, p)?;
-        if found.is_none()
+        let match_end = self.run(s, p)?;
+        if match_end.is_none()
             && let Some((_, len)) = self.captures.get_mut(open)
         {
             *len = Len::Unfinished;
         }
-        Ok(found)
+        Ok(match_end)
     }
 
     /// Matches what a capture has matched.
-    fn repeated(&self, s: usize, digit: u8) -> Result<Option<usize>, Fault<E>> {
+    fn backref(&self, s: usize, digit: u8) -> Result<Option<usize>, MatchError<E>> {
         let number = usize::from(digit).checked_sub(usize::from(b'1'));
         let Some((start, len)) = number.and_then(|number| self.captures.get(number)) else {
-            return Err(Fault::Pattern("invalid capture index"));
+            return Err(MatchError::Pattern("invalid capture index"));
         };
         let len = match len {
-            Len::Unfinished => return Err(Fault::Pattern("invalid capture index")),
+            Len::Unfinished => return Err(MatchError::Pattern("invalid capture index")),
             // As long as no text is.
-            Len::Place => return Ok(None),
+            Len::Position => return Ok(None),
             Len::Bytes(len) => *len,
         };
-        let (held, rest) = (self.text.get(*start..start + len), self.text.get(s..s + len));
-        Ok((held.is_some() && held == rest).then_some(s + len))
+        let (captured, rest) = (self.text.get(*start..start + len), self.text.get(s..s + len));
+        Ok((captured.is_some() && captured == rest).then_some(s + len))
     }
 
     /// Matches a text between two bytes that balance.
-    fn balanced(&mut self, s: usize, p: usize) -> Result<Option<usize>, Fault<E>> {
+    fn balanced(&mut self, s: usize, p: usize) -> Result<Option<usize>, MatchError<E>> {
         let (Some(open), Some(close)) = (self.byte(p), self.byte(p + 1)) else {
-            return Err(Fault::Pattern("unbalanced pattern"));
+            return Err(MatchError::Pattern("unbalanced pattern"));
         };
         if self.text.get(s) != Some(&open) {
             return Ok(None);
@@ -278,17 +292,18 @@ impl<'a, E> Matcher<'a, E> {
     }
 
     /// Where the class of bytes ends that begins at `p`.
-    fn class_end(&self, p: usize) -> Result<usize, Fault<E>> {
+    fn class_end(&self, p: usize) -> Result<usize, MatchError<E>> {
         match self.byte(p) {
             Some(b'%') if self.byte(p + 1).is_none() => {
-                Err(Fault::Pattern("malformed pattern (ends with '%')"))
+                Err(MatchError::Pattern("malformed pattern (ends with '%')"))
             }
             Some(b'%') => Ok(p + 2),
             Some(b'[') => {
                 let mut at = p + 1 + usize::from(self.byte(p + 1) == Some(b'^'));
                 loop {
                     let byte = self.byte(at);
-                    let byte = byte.ok_or(Fault::Pattern("malformed pattern (missing ']')"))?;
+                    let byte =
+                        byte.ok_or(MatchError::Pattern("malformed pattern (missing ']')"))?;
                     at += 1;
                     if byte == b'%' && self.byte(at).is_some() {
                         at += 1;
@@ -303,11 +318,11 @@ impl<'a, E> Matcher<'a, E> {
     }
 
     /// Tells whether the byte at `s` is of the class that stands from `p` to `end`.
-    fn is_one(&self, s: usize, p: usize, end: usize) -> bool {
+    fn single_match(&self, s: usize, p: usize, end: usize) -> bool {
         let Some(byte) = self.text.get(s).copied() else { return false };
         match self.byte(p) {
             Some(b'.') => true,
-            Some(b'%') => self.byte(p + 1).is_some_and(|class| is_of(byte, class)),
+            Some(b'%') => self.byte(p + 1).is_some_and(|class| in_class(byte, class)),
             Some(b'[') => self.is_in_set(byte, p, end - 1),
             other => other == Some(byte),
         }
@@ -321,7 +336,7 @@ impl<'a, E> Matcher<'a, E> {
             let here = self.byte(at);
             if here == Some(b'%') {
                 at += 1;
-                if self.byte(at).is_some_and(|class| is_of(byte, class)) {
+                if self.byte(at).is_some_and(|class| in_class(byte, class)) {
                     return !is_inverted;
                 }
             } else if self.byte(at + 1) == Some(b'-') && at + 2 < end {
@@ -339,7 +354,7 @@ impl<'a, E> Matcher<'a, E> {
 }
 
 /// Tells whether a byte is of the class that a letter names; a capital names all others.
-const fn is_of(byte: u8, class: u8) -> bool {
+const fn in_class(byte: u8, class: u8) -> bool {
     let is_member = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
         b'c' => byte.is_ascii_control(),

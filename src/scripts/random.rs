@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use mlua::{Lua, MultiValue, Table};
 
-use super::fault::Raised;
+use super::fault::ScriptError;
 use super::value::integer;
 
 /// The state of the generator.
@@ -32,21 +32,21 @@ impl Random {
         let random = self.clone();
         let draw = move |lua: &Lua, arguments: MultiValue| {
             const MAX: u32 = i32::MAX.unsigned_abs();
-            let part = f64::from(random.next() % MAX) / f64::from(MAX);
+            let fraction = f64::from(random.next() % MAX) / f64::from(MAX);
             let bound = |at| integer(lua, &arguments, at, "random");
             let (from, to) = match arguments.len() {
-                0 => return Ok(part),
+                0 => return Ok(fraction),
                 1 => (1, bound(1)?),
                 2 => (bound(1)?, bound(2)?),
-                _ => return Err(Raised::here(lua, "wrong number of arguments")),
+                _ => return Err(ScriptError::at_call(lua, "wrong number of arguments")),
             };
             if from > to {
                 let at = arguments.len();
                 let text = format!("bad argument #{at} to 'random' (interval is empty)");
-                return Err(Raised::here(lua, text));
+                return Err(ScriptError::at_call(lua, text));
             }
             let (from, to) = (from as f64, to as f64);
-            Ok((part * (to - from + 1.0)).floor() + from)
+            Ok((fraction * (to - from + 1.0)).floor() + from)
         };
         math.raw_set("random", lua.create_function(draw)?)?;
         let random = self.clone();

@@ -12,7 +12,7 @@ use mlua::{MultiValue, Table, Value};
 use super::value::text;
 use crate::command::Error;
 use crate::command::function::{
-    BYTES_MAX, FLAGS, FUNCTIONS_MAX, Function, NAME_MAX, quoting, too_many,
+    BYTES_MAX, FLAGS, FUNCTIONS_MAX, Function, NAME_MAX, error_quoting, too_many,
 };
 use crate::resp::split_words;
 
@@ -49,7 +49,7 @@ impl Header {
         let mut name = None;
         for option in options {
             if !option.get(..5).is_some_and(|key| key.eq_ignore_ascii_case(b"name=")) {
-                return Err(quoting("Invalid metadata value given: ", option, ""));
+                return Err(error_quoting("Invalid metadata value given: ", option, ""));
             }
             if name.replace(option.slice(5..)).is_some() {
                 return Err(Error::text(
@@ -61,7 +61,7 @@ impl Header {
         check_name(&name)?;
         let engine = engine.get(2..).unwrap_or_default();
         if !engine.eq_ignore_ascii_case(b"lua") {
-            return Err(quoting("Engine '", engine, "' not found"));
+            return Err(error_quoting("Engine '", engine, "' not found"));
         }
         Ok(Self { name, len })
     }
@@ -82,20 +82,20 @@ fn check_name(name: &[u8]) -> Result<(), Error> {
 
 /// The functions that a library has registered so far.
 #[derive(Debug, Default)]
-pub(super) struct Registered {
+pub(super) struct Registry {
     pub(super) functions: Vec<Function>,
     /// Their names in lower case.
     names: BTreeSet<Vec<u8>>,
     bytes: usize,
 }
 
-impl Registered {
+impl Registry {
     /// Takes the arguments of one call. Gives the function's name and its callback.
     pub(super) fn add(&mut self, arguments: &MultiValue) -> Result<(Bytes, mlua::Function), Error> {
         let (function, callback) = match (arguments.len(), arguments.front(), arguments.back()) {
-            (1, Some(Value::Table(table)), _) => named(table)?,
+            (1, Some(Value::Table(table)), _) => parse_named_arguments(table)?,
             (1, ..) => {
-                return Err(mistake(
+                return Err(usage_error(
                     "calling ",
                     " with a single argument is only applicable to Lua table (representing named arguments).",
                 ));
@@ -107,7 +107,7 @@ impl Registered {
                     callable(callback, "second argument to ")?,
                 )
             }
-            _ => return Err(mistake("wrong number of arguments to ", "")),
+            _ => return Err(usage_error("wrong number of arguments to ", "")),
         };
         check_name(&function.name)?;
         let bytes = self.bytes.saturating_add(function.size());
@@ -124,42 +124,44 @@ impl Registered {
     }
 }
 
-fn mistake(before: &str, after: &str) -> Error {
-    quoting(before, b"redis.register_function", after)
+fn usage_error(before: &str, after: &str) -> Error {
+    error_quoting(before, b"redis.register_function", after)
 }
 
-fn string(value: &Value, what: &str) -> Result<Bytes, Error> {
-    text(value).map(Bytes::from).ok_or_else(|| mistake(what, " must be a string"))
+fn string(value: &Value, context: &str) -> Result<Bytes, Error> {
+    text(value).map(Bytes::from).ok_or_else(|| usage_error(context, " must be a string"))
 }
 
-fn callable(value: &Value, what: &str) -> Result<mlua::Function, Error> {
-    value.as_function().cloned().ok_or_else(|| mistake(what, " must be a function"))
+fn callable(value: &Value, context: &str) -> Result<mlua::Function, Error> {
+    value.as_function().cloned().ok_or_else(|| usage_error(context, " must be a function"))
 }
 
 /// Reads the form with named arguments.
-fn named(table: &Table) -> Result<(Function, mlua::Function), Error> {
+fn parse_named_arguments(table: &Table) -> Result<(Function, mlua::Function), Error> {
     let (mut name, mut callback, mut description, mut flags) = (None, None, None, 0);
     for pair in table.pairs::<Value, Value>() {
-        let (key, value) = pair.map_err(|error| quoting("", error.to_string().as_bytes(), ""))?;
+        let (key, value) =
+            pair.map_err(|error| error_quoting("", error.to_string().as_bytes(), ""))?;
         let key = text(&key)
-            .ok_or_else(|| mistake("named argument key given to ", " is not a string"))?;
+            .ok_or_else(|| usage_error("named argument key given to ", " is not a string"))?;
         match key.to_ascii_lowercase().as_slice() {
             b"function_name" => name = Some(string(&value, "function_name argument given to ")?),
             b"description" => description = Some(string(&value, "description argument given to ")?),
             b"callback" => callback = Some(callable(&value, "callback argument given to ")?),
-            b"flags" => flags = bits(&value)?,
-            _ => return Err(mistake("unknown argument given to ", "")),
+            b"flags" => flags = parse_flags(&value)?,
+            _ => return Err(usage_error("unknown argument given to ", "")),
         }
     }
-    let name = name.ok_or_else(|| mistake("", " must get a function name argument"))?;
-    let callback = callback.ok_or_else(|| mistake("", " must get a callback argument"))?;
+    let name = name.ok_or_else(|| usage_error("", " must get a function name argument"))?;
+    let callback = callback.ok_or_else(|| usage_error("", " must get a callback argument"))?;
     Ok((Function { name, description, flags }, callback))
 }
 
-fn bits(flags: &Value) -> Result<u8, Error> {
-    let no_table = || mistake("flags argument to ", " must be a table representing function flags");
+fn parse_flags(flags: &Value) -> Result<u8, Error> {
+    let not_table =
+        || usage_error("flags argument to ", " must be a table representing function flags");
     let mut bits = 0;
-    for flag in flags.as_table().ok_or_else(no_table)?.sequence_values::<Value>() {
+    for flag in flags.as_table().ok_or_else(not_table)?.sequence_values::<Value>() {
         let flag = flag.ok().as_ref().and_then(text).unwrap_or_default();
         let bit = FLAGS.iter().position(|known| flag.eq_ignore_ascii_case(known.as_bytes()));
         bits |= 1 << bit.ok_or(Error::text("ERR unknown flag given"))?;

@@ -12,20 +12,20 @@ use mlua::chunk::ChunkMode;
 use mlua::debug::DebugEvent;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
 
-use super::api::{self, Protocol, WITHOUT_COMMAND};
-use super::fault::{self, NO_MEMORY, Raised, Stop};
+use super::api::{self, MISSING_COMMAND, Protocol};
+use super::fault::{self, NO_MEMORY, ScriptError, StopFlag};
 use super::json::Json;
-use super::limits::{Limits, memory_is_up};
+use super::limits::{Limits, out_of_memory};
 use super::random::Random;
 use super::value::{self, to_lua, to_reply};
-use super::{binary, bits, message_pack, text};
+use super::{bits, message_pack, string_lib, struct_pack};
 use crate::command::script::{Run, ScriptName};
 use crate::command::{Error, Reply};
 use crate::keyspace::{Calls, Stopped};
 
 /// How many instructions run between two looks at the limits. One instruction can copy or compare megabytes. Each call of a function is
 /// a look too, because a function of C counts as one instruction however long it takes.
-const LOOK: u32 = 100;
+const HOOK_INTERVAL: u32 = 100;
 /// The most scripts that stay compiled.
 const COMPILED_MAX: usize = 1000;
 
@@ -37,8 +37,8 @@ pub(super) struct Sandbox {
     run: Function,
     /// The compiled scripts by their number.
     functions: Table,
-    numbers: BTreeMap<ScriptName, i64>,
-    pub(super) stop: Stop,
+    slots: BTreeMap<ScriptName, i64>,
+    pub(super) stop: StopFlag,
     /// Whether a script runs. The engine calls functions of its own in between, which nothing may stop.
     is_running: Arc<AtomicBool>,
     protocol: Protocol,
@@ -52,34 +52,38 @@ impl Sandbox {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         lua.set_memory_limit(limits.memory_max)?;
-        let (stop, protocol, random) = (Stop::default(), Protocol::default(), Random::default());
+        let (stop, protocol, random) =
+            (StopFlag::default(), Protocol::default(), Random::default());
         let json = Json::default();
-        let run = world(&lua, limits, &stop, &protocol, &random, &json)?;
+        let run = build_env(&lua, limits, &stop, &protocol, &random, &json)?;
         let functions = lua.create_table()?;
-        let (watch, stopping) = (Arc::clone(&limits.watch), stop.clone());
+        let (watch, hook_stop) = (Arc::clone(&limits.watch), stop.clone());
         let is_running = Arc::new(AtomicBool::new(false));
         let is_watched = Arc::clone(&is_running);
-        let look = move |_: &Lua, debug: &mlua::debug::Debug<'_>| {
+        let hook = move |_: &Lua, debug: &mlua::debug::Debug<'_>| {
             if !is_watched.load(Relaxed) {
                 return Ok(VmState::Continue);
             }
-            if stopping.is_stopped() {
+            if hook_stop.is_stopped() {
                 return Err(mlua::Error::RuntimeError("stopped".to_owned()));
             }
-            let instructions = if debug.event() == DebugEvent::Count { LOOK } else { 1 };
+            let instructions = if debug.event() == DebugEvent::Count { HOOK_INTERVAL } else { 1 };
             match watch.look(u64::from(instructions)) {
                 None => Ok(VmState::Continue),
-                Some(stopped) => Err(stopping.stop(stopped)),
+                Some(stopped) => Err(hook_stop.stop(stopped)),
             }
         };
-        lua.set_global_hook(HookTriggers::new().on_calls().every_nth_instruction(LOOK), look)?;
+        lua.set_global_hook(
+            HookTriggers::new().on_calls().every_nth_instruction(HOOK_INTERVAL),
+            hook,
+        )?;
         let memory_max = limits.memory_max;
-        let numbers = BTreeMap::new();
+        let slots = BTreeMap::new();
         Ok(Self {
             lua,
             run,
             functions,
-            numbers,
+            slots,
             stop,
             is_running,
             protocol,
@@ -91,22 +95,22 @@ impl Sandbox {
 
     /// Compiles a script, unless that was done before.
     pub(super) fn compile(&mut self, name: ScriptName, body: &[u8]) -> Result<(), Error> {
-        if self.numbers.contains_key(&name) {
+        if self.slots.contains_key(&name) {
             return Ok(());
         }
         let chunk = self.lua.load(body).set_name("@user_script").set_mode(ChunkMode::Text);
-        let kept = chunk.into_function().and_then(|function| {
-            if self.numbers.len() >= COMPILED_MAX {
+        let compiled = chunk.into_function().and_then(|function| {
+            if self.slots.len() >= COMPILED_MAX {
                 self.functions.clear()?;
-                self.numbers.clear();
+                self.slots.clear();
             }
-            let number = i64::try_from(self.numbers.len()).unwrap_or(i64::MAX);
-            self.functions.raw_set(number + 1, function)?;
-            Ok(number + 1)
+            let slot = i64::try_from(self.slots.len()).unwrap_or(i64::MAX);
+            self.functions.raw_set(slot + 1, function)?;
+            Ok(slot + 1)
         });
-        match kept {
-            Ok(number) => {
-                self.numbers.insert(name, number);
+        match compiled {
+            Ok(slot) => {
+                self.slots.insert(name, slot);
                 Ok(())
             }
             Err(error) => {
@@ -136,8 +140,8 @@ impl Sandbox {
     }
 
     /// Says which function the next `FCALL` runs.
-    pub(super) fn choose(&mut self, callback: Function) -> mlua::Result<()> {
-        self.numbers.insert(ScriptName::FUNCTION, 1);
+    pub(super) fn set_callback(&mut self, callback: Function) -> mlua::Result<()> {
+        self.slots.insert(ScriptName::FUNCTION, 1);
         self.functions.raw_set(1, callback)
     }
 
@@ -148,15 +152,15 @@ impl Sandbox {
     pub(super) fn run(&self, run: &Run, calls: &mut dyn Calls) -> Result<Reply, Stopped> {
         self.protocol.reset();
         self.json.reset();
-        self.lua.set_app_data(api::RunsFor(calls.user()));
+        self.lua.set_app_data(api::ScriptUser(calls.user()));
         let seed = calls.rng_seed();
         self.random.seed(u32::try_from((seed ^ (seed >> 32)) & 0xFFFF_FFFF).unwrap_or(0));
-        let outcome = self.clean().and_then(|()| self.call(run, calls));
+        let outcome = self.maybe_gc().and_then(|()| self.call(run, calls));
         if let Some(stopped) = self.stop.take() {
             return Err(stopped);
         }
         outcome.unwrap_or_else(|error| match error {
-            mlua::Error::MemoryError(_) => Err(memory_is_up(self.memory_max)),
+            mlua::Error::MemoryError(_) => Err(out_of_memory(self.memory_max)),
             other => {
                 let text = format!("ERR {}", value::one_line(&other.to_string()));
                 Ok(Error::Text(text.into()).into())
@@ -165,7 +169,7 @@ impl Sandbox {
     }
 
     /// Frees what earlier scripts have left, if that is much: Lua does not do it when there is no memory left.
-    pub(super) fn clean(&self) -> mlua::Result<()> {
+    pub(super) fn maybe_gc(&self) -> mlua::Result<()> {
         if self.lua.used_memory() > self.memory_max / 8 { self.lua.gc_collect() } else { Ok(()) }
     }
 
@@ -177,16 +181,17 @@ impl Sandbox {
             )
         };
         let (keys, arguments) = (list(&run.keys)?, list(&run.arguments)?);
-        let number = self.numbers.get(&run.name).copied().unwrap_or(0);
-        let script: Function = self.functions.raw_get(number)?;
+        let slot = self.slots.get(&run.name).copied().unwrap_or(0);
+        let script: Function = self.functions.raw_get(slot)?;
         let calls = RefCell::new(calls);
         let (is_ok, value): (bool, Value) = lua.scope(|scope| {
-            let call = scope.create_function(|lua, words| match self.ask(&calls, &words)? {
-                Reply::Error(error) => Err(Raised::reply(error.to_string())),
-                reply => to_lua(lua, &reply, self.protocol.version()),
-            })?;
+            let call =
+                scope.create_function(|lua, words| match self.execute(&calls, &words)? {
+                    Reply::Error(error) => Err(ScriptError::reply(error.to_string())),
+                    reply => to_lua(lua, &reply, self.protocol.version()),
+                })?;
             let protected = scope.create_function(|lua, words| {
-                to_lua(lua, &self.ask(&calls, &words)?, self.protocol.version())
+                to_lua(lua, &self.execute(&calls, &words)?, self.protocol.version())
             })?;
             self.is_running.store(true, Relaxed);
             let outcome = self.run.call((script, call, protected, keys, arguments));
@@ -196,20 +201,20 @@ impl Sandbox {
         if is_ok {
             return Ok(Ok(to_reply(&value, self.protocol.version(), self.memory_max)?));
         }
-        let Value::Table(error) = value else { return Ok(Err(memory_is_up(self.memory_max))) };
+        let Value::Table(error) = value else { return Ok(Err(out_of_memory(self.memory_max))) };
         let field = |name: &str| error.raw_get::<Value>(name).ok().as_ref().and_then(value::text);
         let text = |name| Some(String::from_utf8_lossy(&field(name)?).into_owned());
-        let mut told = text("err").unwrap_or_default();
+        let mut message = text("err").unwrap_or_default();
         if let (Some(source), Some(line)) = (text("source"), text("line")) {
-            told = format!("{told} script: {}, on {source}:{line}.", run.label());
+            message = format!("{message} script: {}, on {source}:{line}.", run.label());
         }
-        Ok(Ok(Error::Text(value::one_line(&told).into()).into()))
+        Ok(Ok(Error::Text(value::one_line(&message).into()).into()))
     }
 
     /// Executes a command for the script.
-    fn ask(&self, calls: &RefCell<&mut dyn Calls>, words: &MultiValue) -> mlua::Result<Reply> {
+    fn execute(&self, calls: &RefCell<&mut dyn Calls>, words: &MultiValue) -> mlua::Result<Reply> {
         if words.is_empty() {
-            return Ok(Error::text(WITHOUT_COMMAND).into());
+            return Ok(Error::text(MISSING_COMMAND).into());
         }
         let Some(words) = value::words(words) else {
             return Ok(Error::text(
@@ -223,39 +228,39 @@ impl Sandbox {
 }
 
 /// Makes the world of scripts; gives the function that runs one.
-fn world(
+fn build_env(
     lua: &Lua,
     limits: &Limits,
-    stop: &Stop,
+    stop: &StopFlag,
     protocol: &Protocol,
     random: &Random,
     json: &Json,
 ) -> mlua::Result<Function> {
     let globals = lua.globals();
-    let seen = lua.create_table()?;
-    globals.for_each(|name: Value, value: Value| seen.raw_set(name, value))?;
+    let env = lua.create_table()?;
+    globals.for_each(|name: Value, value: Value| env.raw_set(name, value))?;
     for name in ["dofile", "loadfile", "newproxy", "print", "require", "module", "package"] {
-        seen.raw_set(name, Value::Nil)?;
+        env.raw_set(name, Value::Nil)?;
     }
     random.install(lua, &globals.get("math")?)?;
     let libraries = lua.create_table()?;
     libraries.raw_set("redis", api::library(lua, protocol)?)?;
     libraries.raw_set("bit", bits::library(lua)?)?;
-    libraries.raw_set("struct", binary::library(lua)?)?;
+    libraries.raw_set("struct", struct_pack::library(lua)?)?;
     libraries.raw_set("cmsgpack", message_pack::library(lua, limits.memory_max)?)?;
     libraries.raw_set("cjson", json.library(lua, limits.memory_max)?)?;
     let host = lua.create_table()?;
-    text::install(lua, &globals.get("string")?, &host, limits, stop)?;
+    string_lib::install(lua, &globals.get("string")?, &host, limits, stop)?;
     host.raw_set("libraries", libraries)?;
-    host.raw_set("explain", lua.create_function(fault::explain)?)?;
+    host.raw_set("explain", lua.create_function(fault::to_script_value)?)?;
     let stop = stop.clone();
     host.raw_set("is_stopped", lua.create_function(move |_, ()| Ok(stop.is_stopped()))?)?;
-    let place = |lua: &Lua, ()| {
-        let place = fault::place(lua);
-        Ok(place.map_or((None, None), |(source, _, line)| (Some(source), Some(line))))
+    let location = |lua: &Lua, ()| {
+        let location = fault::location(lua);
+        Ok(location.map_or((None, None), |(source, _, line)| (Some(source), Some(line))))
     };
-    host.raw_set("place", lua.create_function(place)?)?;
+    host.raw_set("place", lua.create_function(location)?)?;
     let prelude = lua.load(include_str!("prelude.lua")).set_name(fault::PRELUDE);
-    let placeless = lua.load(include_str!("placeless.lua")).set_name(fault::PLACELESS);
-    prelude.call((host, seen, placeless.call::<Table>(())?))
+    let placeless = lua.load(include_str!("placeless.lua")).set_name(fault::NO_LOCATION);
+    prelude.call((host, env, placeless.call::<Table>(())?))
 }

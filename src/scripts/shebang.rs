@@ -13,7 +13,8 @@ pub(super) struct Shebang {
 }
 
 /// Those that change nothing here: memory is not bounded by evicting keys, every node has all keys, and none is stale.
-const IGNORED: [&str; 4] = ["allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+const IGNORED_FLAGS: [&str; 4] =
+    ["allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 impl Shebang {
     /// Reads the line, if there is one.
@@ -24,29 +25,29 @@ impl Shebang {
         if !body.starts_with(b"#!") {
             return Ok(Self::default());
         }
-        let refuse = |text: String| Error::Text(format!("ERR {text}").into());
+        let error = |text: String| Error::Text(format!("ERR {text}").into());
         let end = memchr::memchr(b'\n', body);
-        let len = end.ok_or_else(|| refuse("Invalid script shebang".to_owned()))?;
+        let len = end.ok_or_else(|| error("Invalid script shebang".to_owned()))?;
         let line = String::from_utf8_lossy(body.get(..len).unwrap_or_default()).into_owned();
         let mut words = line.split_ascii_whitespace();
         let engine = words.next().unwrap_or_default();
         if engine != "#!lua" {
-            return Err(refuse(format!("Unexpected engine in script shebang: {engine}")));
+            return Err(error(format!("Unexpected engine in script shebang: {engine}")));
         }
-        let mut read = Self { len, has_no_writes: false };
+        let mut shebang = Self { len, has_no_writes: false };
         for word in words {
             let Some(flags) = word.strip_prefix("flags=") else {
-                return Err(refuse(format!("Unknown lua shebang option: {word}")));
+                return Err(error(format!("Unknown lua shebang option: {word}")));
             };
             for flag in flags.split(',') {
                 if flag == "no-writes" {
-                    read.has_no_writes = true;
-                } else if !IGNORED.contains(&flag) {
-                    return Err(refuse(format!("Unexpected flag in script shebang: {flag}")));
+                    shebang.has_no_writes = true;
+                } else if !IGNORED_FLAGS.contains(&flag) {
+                    return Err(error(format!("Unexpected flag in script shebang: {flag}")));
                 }
             }
         }
-        Ok(read)
+        Ok(shebang)
     }
 
     /// The script behind the line. The line's end stays, so that lines keep their numbers.

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::fault::{NO_MEMORY, Raised};
+use super::fault::{NO_MEMORY, ScriptError};
 use crate::codec::double;
 use crate::command::reply::SCRIPT_DEPTH_MAX;
 use crate::command::{Error, Reply};
@@ -37,18 +37,18 @@ pub(super) fn text(value: &Value) -> Option<Vec<u8>> {
         Value::String(text) => Some(text.as_bytes().to_vec()),
         Value::Integer(number) => Some(number.to_string().into_bytes()),
         // Fourteen digits, as Lua itself prints numbers.
-        Value::Number(number) => Some(general(*number).into_bytes()),
+        Value::Number(number) => Some(format_number(*number).into_bytes()),
         _ => None,
     }
 }
 
 /// Prints a number as `%.14g` does.
-pub(super) fn general(number: f64) -> String {
-    significant(number, 14)
+pub(super) fn format_number(number: f64) -> String {
+    format_g(number, 14)
 }
 
 /// Prints a number as C's `%g` does with that many digits.
-pub(super) fn significant(number: f64, digits: usize) -> String {
+pub(super) fn format_g(number: f64, digits: usize) -> String {
     if !number.is_finite() {
         let name = if number.is_nan() { "nan" } else { "inf" };
         return format!("{}{name}", if number.is_sign_negative() { "-" } else { "" });
@@ -57,17 +57,17 @@ pub(super) fn significant(number: f64, digits: usize) -> String {
     let text = format!("{number:.*e}", digits - 1);
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
-    let cut = |text: &str| match text.contains('.') {
+    let trim_zeros = |text: &str| match text.contains('.') {
         true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
         false => text.to_owned(),
     };
-    let whole = i32::try_from(digits).unwrap_or(i32::MAX);
-    if exponent < -4 || exponent >= whole {
+    let precision = i32::try_from(digits).unwrap_or(i32::MAX);
+    if exponent < -4 || exponent >= precision {
         let sign = if exponent < 0 { '-' } else { '+' };
-        return format!("{}e{sign}{:02}", cut(mantissa), exponent.unsigned_abs());
+        return format!("{}e{sign}{:02}", trim_zeros(mantissa), exponent.unsigned_abs());
     }
-    let behind = usize::try_from(whole - 1 - exponent).unwrap_or(0);
-    cut(&format!("{number:.behind$}"))
+    let decimals = usize::try_from(precision - 1 - exponent).unwrap_or(0);
+    trim_zeros(&format!("{number:.decimals$}"))
 }
 
 /// The name of a value's type, as Lua's errors have it.
@@ -99,7 +99,7 @@ pub(super) fn number(
     };
     number.ok_or_else(|| {
         let got = type_name(value);
-        Raised::here(
+        ScriptError::at_call(
             lua,
             format!("bad argument #{at} to '{function}' (number expected, got {got})"),
         )
@@ -133,7 +133,7 @@ pub(super) fn string(
     let value = arguments.get(at - 1);
     value.and_then(text).ok_or_else(|| {
         let got = type_name(value);
-        Raised::here(
+        ScriptError::at_call(
             lua,
             format!("bad argument #{at} to '{function}' (string expected, got {got})"),
         )
@@ -142,8 +142,8 @@ pub(super) fn string(
 
 /// Makes the reply to a command a value of Lua.
 pub(super) fn to_lua(lua: &Lua, reply: &Reply, version: Version) -> mlua::Result<Value> {
-    let is_new = version == Version::Resp3;
-    let single = |name: &str, value: Value| {
+    let is_resp3 = version == Version::Resp3;
+    let tagged = |name: &str, value: Value| {
         let table = lua.create_table_with_capacity(0, 1)?;
         table.raw_set(name, value)?;
         Ok(Value::Table(table))
@@ -157,37 +157,37 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply, version: Version) -> mlua::Result
         Ok::<_, mlua::Error>(Value::Table(table))
     };
     match reply {
-        Reply::Ok => single("ok", text(b"OK")?),
-        Reply::Status(status) => single("ok", text(status.as_bytes())?),
-        Reply::Text(status) => single("ok", text(status.as_bytes())?),
-        Reply::Nil | Reply::NilArray | Reply::Blocked(_) if is_new => Ok(Value::Nil),
+        Reply::Ok => tagged("ok", text(b"OK")?),
+        Reply::Status(status) => tagged("ok", text(status.as_bytes())?),
+        Reply::Text(status) => tagged("ok", text(status.as_bytes())?),
+        Reply::Nil | Reply::NilArray | Reply::Blocked(_) if is_resp3 => Ok(Value::Nil),
         Reply::Nil | Reply::NilArray | Reply::Blocked(_) => Ok(Value::Boolean(false)),
         Reply::Integer(number) => Ok(Value::Number(*number as f64)),
-        Reply::Boolean(value) if is_new => Ok(Value::Boolean(*value)),
+        Reply::Boolean(value) if is_resp3 => Ok(Value::Boolean(*value)),
         Reply::Boolean(value) => Ok(Value::Integer(i64::from(*value))),
-        Reply::Double(number) | Reply::Coordinate(number) if is_new => {
-            single("double", Value::Number(*number))
+        Reply::Double(number) | Reply::Coordinate(number) if is_resp3 => {
+            tagged("double", Value::Number(*number))
         }
         Reply::Double(number) => text(double::text(*number).as_bytes()),
         Reply::Coordinate(degrees) => text(double::coordinate(*degrees).as_bytes()),
         Reply::Bulk(bytes) => text(bytes),
-        Reply::Error(error) => single("err", text(error.to_string().as_bytes())?),
-        Reply::Map(items) | Reply::Keyed(items) if is_new => {
+        Reply::Error(error) => tagged("err", text(error.to_string().as_bytes())?),
+        Reply::Map(items) | Reply::Keyed(items) if is_resp3 => {
             let table = lua.create_table_with_capacity(0, items.len() / 2)?;
             let (pairs, _) = items.as_chunks::<2>();
             for [key, value] in pairs {
                 table.raw_set(to_lua(lua, key, version)?, to_lua(lua, value, version)?)?;
             }
-            single("map", Value::Table(table))
+            tagged("map", Value::Table(table))
         }
-        Reply::Set(items) if is_new => {
+        Reply::Set(items) if is_resp3 => {
             let table = lua.create_table_with_capacity(0, items.len())?;
             for item in items {
                 table.raw_set(to_lua(lua, item, version)?, true)?;
             }
-            single("set", Value::Table(table))
+            tagged("set", Value::Table(table))
         }
-        Reply::Pairs(items) if is_new => {
+        Reply::Pairs(items) if is_resp3 => {
             let (pairs, _) = items.as_chunks::<2>();
             let table = lua.create_table_with_capacity(pairs.len(), 0)?;
             for (at, pair) in (1_i64..).zip(pairs) {
@@ -205,17 +205,17 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply, version: Version) -> mlua::Result
 
 /// Makes what a script returns a reply.
 pub(super) fn to_reply(value: &Value, version: Version, memory_max: usize) -> mlua::Result<Reply> {
-    Replying { version, left: memory_max }.value(value, 0)
+    ReplyBuilder { version, budget: memory_max }.value(value, 0)
 }
 
 /// A value on its way to a reply.
-struct Replying {
+struct ReplyBuilder {
     version: Version,
     /// How many bytes the reply may still have: a table that stands in many places is written as often.
-    left: usize,
+    budget: usize,
 }
 
-impl Replying {
+impl ReplyBuilder {
     fn bytes(&mut self, text: &mlua::LuaString) -> mlua::Result<Bytes> {
         let bytes = Bytes::copy_from_slice(&text.as_bytes());
         self.spend(bytes.len())?;
@@ -223,8 +223,8 @@ impl Replying {
     }
 
     fn spend(&mut self, bytes: usize) -> mlua::Result<()> {
-        let left = self.left.checked_sub(bytes);
-        self.left = left.ok_or_else(|| mlua::Error::MemoryError(NO_MEMORY.to_owned()))?;
+        let budget = self.budget.checked_sub(bytes);
+        self.budget = budget.ok_or_else(|| mlua::Error::MemoryError(NO_MEMORY.to_owned()))?;
         Ok(())
     }
 
@@ -320,7 +320,7 @@ mod tests {
             (1.0 / 3.0, "0.33333333333333"),
             (f64::NEG_INFINITY, "-inf"),
         ] {
-            assert_eq!(general(number), expected);
+            assert_eq!(format_number(number), expected);
         }
     }
 }

@@ -14,13 +14,13 @@ const PREFIX: &str = "yielded-";
 
 /// Sets the files aside, in place of those from an earlier call.
 pub(super) fn begin(disk: &dyn Disk) -> Result<(), Error> {
-    let mark = || {
+    let create_marker = || {
         let names = disk.list()?;
         names.iter().filter(|it| it.starts_with(PREFIX)).try_for_each(|it| disk.remove(it))?;
         disk.create(MARKER)?;
         disk.sync_folder()
     };
-    mark().map_err(Error::io(disk.place(""), "set its files aside"))?;
+    create_marker().map_err(Error::io(disk.place(""), "set its files aside"))?;
     finish(disk)
 }
 
@@ -48,7 +48,7 @@ mod tests {
     use crate::storage::SimDisk;
 
     #[test]
-    fn a_start_completes_an_interrupted_move_and_begins_none() {
+    fn finish_only_completes_an_interrupted_move() {
         let (disk, names) = (SimDisk::new(), ["snapshot-1", "yielded-log-1"]);
         names.iter().for_each(|name| drop(disk.create(name).unwrap()));
         finish(&disk).unwrap();

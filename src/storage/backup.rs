@@ -11,20 +11,20 @@ use bytes::Bytes;
 
 use super::error::Error;
 use super::file::Decoder;
-use super::position::read_at;
+use super::positioned_io::read_at;
 
 /// How many bytes of a foreign file are read at once.
-const FOREIGN_AHEAD: usize = 256 * 1024;
+const FOREIGN_BUFFER_LEN: usize = 256 * 1024;
 
 /// The head of a backup and its chunks, as they are read from its file. An error is the last item.
 #[derive(Debug)]
 pub struct BackupFile {
     file: File,
-    place: String,
+    path: String,
     /// None behind the end, and behind an error.
     decoder: Option<Decoder>,
     /// Whether the file was only appended to, and has no end.
-    is_open_ended: bool,
+    is_append_only: bool,
 }
 
 impl BackupFile {
@@ -33,15 +33,15 @@ impl BackupFile {
     /// # Errors
     /// When there is no such file, or it cannot be opened.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        let place = path.display().to_string();
-        let file = File::open(path).map_err(Error::io(place.clone(), "open it"))?;
-        let decoder = Some(Decoder::new(place.clone()));
-        Ok(Self { file, place, decoder, is_open_ended: false })
+        let display_path = path.display().to_string();
+        let file = File::open(path).map_err(Error::io(display_path.clone(), "open it"))?;
+        let decoder = Some(Decoder::new(display_path.clone()));
+        Ok(Self { file, path: display_path, decoder, is_append_only: false })
     }
 
     /// Opens a file that has no end, since chunks were appended to it. A torn last chunk ends it; other damage is an error.
     pub(crate) fn open_appended(path: &Path) -> Result<Self, Error> {
-        Ok(Self { is_open_ended: true, ..Self::open(path)? })
+        Ok(Self { is_append_only: true, ..Self::open(path)? })
     }
 
     fn read(&self, offset: u64, length: usize) -> Result<Bytes, Error> {
@@ -54,7 +54,7 @@ impl BackupFile {
                 Ok(0) => break,
                 Ok(count) => filled = filled.saturating_add(count),
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(Error::io(self.place.clone(), "read it")(error)),
+                Err(error) => return Err(Error::io(self.path.clone(), "read it")(error)),
             }
         }
         bytes.truncate(filled);
@@ -68,7 +68,7 @@ impl BackupFile {
 /// When there is no such file, or it cannot be opened.
 pub fn open_foreign(path: &Path) -> Result<BufReader<File>, Error> {
     let file = File::open(path).map_err(Error::io(path.display().to_string(), "open it"))?;
-    Ok(BufReader::with_capacity(FOREIGN_AHEAD, file))
+    Ok(BufReader::with_capacity(FOREIGN_BUFFER_LEN, file))
 }
 
 impl Iterator for BackupFile {
@@ -82,7 +82,7 @@ impl Iterator for BackupFile {
                 self.decoder = Some(decoder);
                 Some(Ok(piece))
             }
-            Err(error @ Error::Damaged { .. }) if self.is_open_ended => {
+            Err(error @ Error::Damaged { .. }) if self.is_append_only => {
                 match decoder.is_torn(|offset, length| self.read(offset, length)) {
                     Ok(true) => None,
                     Ok(false) => Some(Err(error)),

@@ -3,8 +3,8 @@
 //! The test has the values of RFC 3720, appendix B.4.
 
 /// Continues the checksum `before` over `bytes`. The checksum of no bytes is zero.
-pub(super) fn crc32c(before: u32, bytes: &[u8]) -> u32 {
-    crc32c::crc32c_append(before, bytes)
+pub(super) fn crc32c(crc: u32, bytes: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc, bytes)
 }
 
 #[cfg(test)]
@@ -12,7 +12,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_are_those_of_the_standard() {
+    fn checksums_match_the_rfc_vectors() {
         let ascending: Vec<u8> = (0..32).collect();
         for (bytes, sum) in [
             (&[0_u8; 32][..], 0x8a91_36aa),

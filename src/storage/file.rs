@@ -22,15 +22,15 @@ use super::error::Error;
 const MAGIC: [u8; 8] = *b"QUORSNAP";
 const VERSION: u32 = 1;
 /// How long what stands before a piece's bytes is.
-const PIECE_HEAD: usize = 9;
+const PIECE_HEADER_LEN: usize = 9;
 /// How long what a file begins with is.
-const FILE_HEAD: usize = 12;
+const FILE_HEADER_LEN: usize = 12;
 /// No piece is longer; a false length cannot make the reader allocate more memory.
 const PIECE_MAX: usize = 256 * 1024 * 1024;
 /// After so many bytes a file that is being written is synced, so that the last sync is short.
-const SYNC_EVERY: u64 = 8 * 1024 * 1024;
+const SYNC_INTERVAL_BYTES: u64 = 8 * 1024 * 1024;
 /// How many bytes are read at once to see whether a file ends in zeros.
-const ZEROS_AT_ONCE: usize = 64 * 1024;
+const ZERO_SCAN_LEN: usize = 64 * 1024;
 const HEAD: u8 = 1;
 const CHUNK: u8 = 2;
 const END: u8 = 3;
@@ -48,9 +48,9 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    fn piece(&mut self, kind: u8, bytes: &[u8], out: &mut BytesMut) {
+    fn put_piece(&mut self, kind: u8, bytes: &[u8], out: &mut BytesMut) {
         let length = u32::try_from(bytes.len()).expect("a chunk is far below 4 GiB");
-        out.reserve(PIECE_HEAD.saturating_add(bytes.len()));
+        out.reserve(PIECE_HEADER_LEN.saturating_add(bytes.len()));
         out.put_u8(kind);
         out.put_u32_le(length);
         out.put_u32_le(checksum(self.pieces, kind, bytes));
@@ -64,7 +64,7 @@ impl Encoder {
         let (mut encoder, mut out) = (Self::default(), BytesMut::new());
         out.put_slice(&MAGIC);
         out.put_u32_le(VERSION);
-        encoder.piece(HEAD, head, &mut out);
+        encoder.put_piece(HEAD, head, &mut out);
         (encoder, out.freeze())
     }
 
@@ -72,7 +72,7 @@ impl Encoder {
     #[must_use]
     pub fn chunk(&mut self, chunk: &[u8]) -> Bytes {
         let mut out = BytesMut::new();
-        self.piece(CHUNK, chunk, &mut out);
+        self.put_piece(CHUNK, chunk, &mut out);
         out.freeze()
     }
 
@@ -80,7 +80,7 @@ impl Encoder {
     #[must_use]
     pub fn end(mut self) -> Bytes {
         let (mut out, pieces) = (BytesMut::new(), self.pieces);
-        self.piece(END, &pieces.to_le_bytes(), &mut out);
+        self.put_piece(END, &pieces.to_le_bytes(), &mut out);
         out.freeze()
     }
 }
@@ -88,7 +88,7 @@ impl Encoder {
 /// Reads a file, wherever its bytes come from.
 #[derive(Debug)]
 pub struct Decoder {
-    place: String,
+    path: String,
     offset: u64,
     pieces: u64,
     is_ended: bool,
@@ -97,12 +97,12 @@ pub struct Decoder {
 impl Decoder {
     /// Reads a file that is called `place` in errors.
     #[must_use]
-    pub const fn new(place: String) -> Self {
-        Self { place, offset: 0, pieces: 0, is_ended: false }
+    pub const fn new(path: String) -> Self {
+        Self { path, offset: 0, pieces: 0, is_ended: false }
     }
 
     fn damaged(&self, what: &'static str) -> Error {
-        Error::Damaged { place: self.place.clone(), offset: self.offset, what }
+        Error::Damaged { place: self.path.clone(), offset: self.offset, what }
     }
 
     /// Gives the next piece, of which the first is the head, or nothing behind the last. `read` gives so many bytes from there
@@ -115,7 +115,7 @@ impl Decoder {
         mut read: impl FnMut(u64, usize) -> Result<Bytes, Error>,
     ) -> Result<Option<Bytes>, Error> {
         if self.offset == 0 {
-            let head = read(0, FILE_HEAD)?;
+            let head = read(0, FILE_HEADER_LEN)?;
             if head.get(..MAGIC.len()) != Some(&MAGIC) {
                 return Err(self.damaged("this is no snapshot"));
             }
@@ -123,20 +123,20 @@ impl Decoder {
             let version = version.ok_or_else(|| self.damaged("cut short"))?;
             let (found, known) = (u32::from_le_bytes(*version), VERSION);
             if found != known {
-                return Err(Error::Version { place: self.place.clone(), found, known });
+                return Err(Error::Version { place: self.path.clone(), found, known });
             }
-            self.offset = FILE_HEAD as u64;
+            self.offset = FILE_HEADER_LEN as u64;
         }
         if self.is_ended {
-            let is_over = read(self.offset, 1)?.is_empty();
-            return if is_over { Ok(None) } else { Err(self.damaged("bytes behind the end")) };
+            let is_eof = read(self.offset, 1)?.is_empty();
+            return if is_eof { Ok(None) } else { Err(self.damaged("bytes behind the end")) };
         }
-        let head = read(self.offset, PIECE_HEAD)?;
-        let (kind, length, sum) = piece_head(&head).ok_or_else(|| self.damaged("cut short"))?;
+        let head = read(self.offset, PIECE_HEADER_LEN)?;
+        let (kind, length, sum) = parse_header(&head).ok_or_else(|| self.damaged("cut short"))?;
         if length > PIECE_MAX {
             return Err(self.damaged("a piece of impossible length"));
         }
-        let bytes = read(self.offset.saturating_add(PIECE_HEAD as u64), length)?;
+        let bytes = read(self.offset.saturating_add(PIECE_HEADER_LEN as u64), length)?;
         if bytes.len() < length {
             return Err(self.damaged("cut short"));
         }
@@ -146,7 +146,7 @@ impl Decoder {
         if (kind == HEAD) != (self.pieces == 0) || !matches!(kind, HEAD | CHUNK | END) {
             return Err(self.damaged("a piece that cannot stand there"));
         }
-        self.offset = self.offset.saturating_add((PIECE_HEAD + length) as u64);
+        self.offset = self.offset.saturating_add((PIECE_HEADER_LEN + length) as u64);
         if kind == END {
             if *bytes != self.pieces.to_le_bytes() {
                 return Err(self.damaged("pieces are missing"));
@@ -164,12 +164,12 @@ impl Decoder {
         &self,
         mut read: impl FnMut(u64, usize) -> Result<Bytes, Error>,
     ) -> Result<bool, Error> {
-        let head = read(self.offset, PIECE_HEAD)?;
-        match piece_head(&head) {
+        let head = read(self.offset, PIECE_HEADER_LEN)?;
+        match parse_header(&head) {
             _ if self.pieces == 0 || self.is_ended => Ok(false),
             None => Ok(true),
             Some((CHUNK, length, sum)) if length <= PIECE_MAX => {
-                let rest = read(self.offset.saturating_add(PIECE_HEAD as u64), length)?;
+                let rest = read(self.offset.saturating_add(PIECE_HEADER_LEN as u64), length)?;
                 // A damaged length also points beyond the end. Then this chunk is whole, or the next one is.
                 Ok(rest.len() < length
                     && checksum(self.pieces, CHUNK, &rest) != sum
@@ -178,7 +178,7 @@ impl Decoder {
             Some(_) => {
                 let mut offset = self.offset;
                 loop {
-                    let bytes = read(offset, ZEROS_AT_ONCE)?;
+                    let bytes = read(offset, ZERO_SCAN_LEN)?;
                     if bytes.is_empty() || bytes.iter().any(|byte| *byte != 0) {
                         return Ok(bytes.is_empty());
                     }
@@ -190,8 +190,8 @@ impl Decoder {
 }
 
 /// The kind, length and checksum with which `bytes` begin.
-fn piece_head(bytes: &[u8]) -> Option<(u8, usize, u32)> {
-    let [kind, a, b, c, d, e, f, g, h] = *bytes.first_chunk::<PIECE_HEAD>()?;
+fn parse_header(bytes: &[u8]) -> Option<(u8, usize, u32)> {
+    let [kind, a, b, c, d, e, f, g, h] = *bytes.first_chunk::<PIECE_HEADER_LEN>()?;
     let length = usize::try_from(u32::from_le_bytes([a, b, c, d])).unwrap_or(usize::MAX);
     Some((kind, length, u32::from_le_bytes([e, f, g, h])))
 }
@@ -200,22 +200,22 @@ fn piece_head(bytes: &[u8]) -> Option<(u8, usize, u32)> {
 fn has_chunk(bytes: &[u8], number: u64) -> bool {
     let candidates = (0..bytes.len()).filter_map(|at| {
         let rest = bytes.get(at..)?;
-        let (_, length, sum) = piece_head(rest).filter(|(kind, ..)| *kind == CHUNK)?;
-        Some((rest.get(PIECE_HEAD..)?.get(..length)?, sum))
+        let (_, length, sum) = parse_header(rest).filter(|(kind, ..)| *kind == CHUNK)?;
+        Some((rest.get(PIECE_HEADER_LEN..)?.get(..length)?, sum))
     });
     let mut checked = 0_usize;
-    let mut affordable = candidates.take_while(|(chunk, _)| {
+    let mut within_budget = candidates.take_while(|(chunk, _)| {
         checked = checked.saturating_add(chunk.len());
         checked <= PIECE_MAX
     });
-    affordable.any(|(chunk, sum)| checksum(number, CHUNK, chunk) == sum)
+    within_budget.any(|(chunk, sum)| checksum(number, CHUNK, chunk) == sum)
 }
 
-fn name_of(number: u64) -> String {
+fn file_name(number: u64) -> String {
     format!("snapshot-{number:016x}")
 }
 
-fn number_of(name: &str) -> Option<u64> {
+fn parse_file_name(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("snapshot-").filter(|digits| digits.len() == 16)?;
     u64::from_str_radix(digits, 16).ok()
 }
@@ -224,7 +224,7 @@ fn number_of(name: &str) -> Option<u64> {
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
     file: Arc<dyn DiskFile>,
-    place: String,
+    path: String,
     number: u64,
     head: Bytes,
 }
@@ -240,16 +240,16 @@ impl SnapshotFile {
         for name in names.iter().filter(|name| name.ends_with(".part")) {
             disk.remove(name).map_err(Error::io(disk.place(name), "remove it"))?;
         }
-        let Some(number) = names.iter().filter_map(|name| number_of(name)).max() else {
+        let Some(number) = names.iter().filter_map(|name| parse_file_name(name)).max() else {
             return Ok(None);
         };
-        let name = name_of(number);
-        let place = disk.place(&name);
-        let file = disk.open(&name).map_err(Error::io(place.clone(), "open it"))?;
-        let mut stored = Self { file: file.into(), place, number, head: Bytes::new() };
-        let head = stored.contents().next();
-        stored.head = head.unwrap_or_else(|| Ok(Bytes::new()))?;
-        Ok(Some(stored))
+        let name = file_name(number);
+        let path = disk.place(&name);
+        let file = disk.open(&name).map_err(Error::io(path.clone(), "open it"))?;
+        let mut snapshot = Self { file: file.into(), path, number, head: Bytes::new() };
+        let head = snapshot.contents().next();
+        snapshot.head = head.unwrap_or_else(|| Ok(Bytes::new()))?;
+        Ok(Some(snapshot))
     }
 
     /// What its writer said about it.
@@ -261,7 +261,7 @@ impl SnapshotFile {
     /// Reads it: the head first, then the chunks.
     #[must_use]
     pub fn contents(&self) -> Contents {
-        Contents { file: Arc::clone(&self.file), decoder: Some(Decoder::new(self.place.clone())) }
+        Contents { file: Arc::clone(&self.file), decoder: Some(Decoder::new(self.path.clone())) }
     }
 }
 
@@ -277,11 +277,11 @@ impl Iterator for Contents {
 
     fn next(&mut self) -> Option<Self::Item> {
         let decoder = self.decoder.as_mut()?;
-        let (file, place) = (&self.file, decoder.place.clone());
+        let (file, path) = (&self.file, decoder.path.clone());
         let piece = decoder.next(|offset, count| {
             let mut buffer = vec![0; count];
             let read = file.read_at(offset, &mut buffer);
-            buffer.truncate(read.map_err(Error::io(place.clone(), "read it"))?);
+            buffer.truncate(read.map_err(Error::io(path.clone(), "read it"))?);
             Ok(Bytes::from(buffer))
         });
         let piece = piece.transpose();
@@ -297,19 +297,19 @@ impl Iterator for Contents {
 pub struct SnapshotWriter {
     disk: Arc<dyn Disk>,
     file: Arc<dyn DiskFile>,
-    part: String,
+    temp_name: String,
     head: Bytes,
     encoder: Encoder,
     offset: u64,
     synced: u64,
-    is_named: bool,
+    is_renamed: bool,
 }
 
 impl Drop for SnapshotWriter {
     fn drop(&mut self) {
-        if !self.is_named {
+        if !self.is_renamed {
             // What is left of it is removed at the next start at the latest.
-            let _left = self.disk.remove(&self.part);
+            let _ignored = self.disk.remove(&self.temp_name);
         }
     }
 }
@@ -320,26 +320,27 @@ impl SnapshotWriter {
     /// # Errors
     /// Those of the disk.
     pub fn create(disk: Arc<dyn Disk>, number: u64, head: Bytes) -> Result<Self, Error> {
-        let part = format!("{}.part", name_of(number));
-        let file = disk.create(&part).map_err(Error::io(disk.place(&part), "create it"))?;
+        let temp_name = format!("{}.part", file_name(number));
+        let file =
+            disk.create(&temp_name).map_err(Error::io(disk.place(&temp_name), "create it"))?;
         let (encoder, bytes) = Encoder::begin(&head);
         let file = file.into();
-        let (offset, synced, is_named) = (0, 0, false);
-        let mut writer = Self { disk, file, part, head, encoder, offset, synced, is_named };
+        let (offset, synced, is_renamed) = (0, 0, false);
+        let mut writer = Self { disk, file, temp_name, head, encoder, offset, synced, is_renamed };
         writer.write(&bytes)?;
         Ok(writer)
     }
 
-    fn failed(&self, what: &'static str) -> impl FnOnce(std::io::Error) -> Error + use<> {
-        Error::io(self.disk.place(&self.part), what)
+    fn io_error(&self, what: &'static str) -> impl FnOnce(std::io::Error) -> Error + use<> {
+        Error::io(self.disk.place(&self.temp_name), what)
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        self.file.write_at(self.offset, bytes).map_err(self.failed("write it"))?;
+        self.file.write_at(self.offset, bytes).map_err(self.io_error("write it"))?;
         self.offset = self.offset.saturating_add(bytes.len() as u64);
-        if self.offset.saturating_sub(self.synced) >= SYNC_EVERY {
+        if self.offset.saturating_sub(self.synced) >= SYNC_INTERVAL_BYTES {
             self.synced = self.offset;
-            self.file.sync_data().map_err(self.failed("sync it"))?;
+            self.file.sync_data().map_err(self.io_error("sync it"))?;
         }
         Ok(())
     }
@@ -360,18 +361,18 @@ impl SnapshotWriter {
     pub fn finish(mut self, number: u64) -> Result<SnapshotFile, Error> {
         let bytes = std::mem::take(&mut self.encoder).end();
         self.write(&bytes)?;
-        self.file.sync_data().map_err(self.failed("sync it"))?;
-        let (name, folder) = (name_of(number), self.disk.place(""));
-        self.disk.rename(&self.part, &name).map_err(self.failed("rename it"))?;
-        self.is_named = true;
+        self.file.sync_data().map_err(self.io_error("sync it"))?;
+        let (name, folder) = (file_name(number), self.disk.place(""));
+        self.disk.rename(&self.temp_name, &name).map_err(self.io_error("rename it"))?;
+        self.is_renamed = true;
         self.disk.sync_folder().map_err(Error::io(folder.clone(), "sync the folder"))?;
         let names = self.disk.list().map_err(Error::io(folder, "list the folder"))?;
-        let is_older = |name: &String| number_of(name).is_some_and(|other| other < number);
+        let is_older = |name: &String| parse_file_name(name).is_some_and(|other| other < number);
         for older in names.iter().filter(|name| is_older(name)) {
             self.disk.remove(older).map_err(Error::io(self.disk.place(older), "remove it"))?;
         }
-        let place = self.disk.place(&name);
-        Ok(SnapshotFile { file: Arc::clone(&self.file), place, number, head: self.head.clone() })
+        let path = self.disk.place(&name);
+        Ok(SnapshotFile { file: Arc::clone(&self.file), path, number, head: self.head.clone() })
     }
 }
 

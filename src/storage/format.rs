@@ -20,17 +20,17 @@ use super::crc::crc32c;
 /// The size of a sector: what a disk writes whole or not at all.
 pub(super) const SECTOR: usize = 512;
 /// How much of it belongs to a frame.
-pub(super) const BODY: usize = 499;
+pub(super) const BODY_LEN: usize = 499;
 /// What a sector ends with.
-const MARK: u8 = 0xa5;
+const END_MARK: u8 = 0xa5;
 /// What a segment begins with.
 pub(super) const MAGIC: [u8; 8] = *b"QUORLOG\0";
 /// The version of this layout.
 pub(super) const VERSION: u32 = 1;
 /// How long the beginning of a segment is.
-pub(super) const PREFIX: usize = 20;
+pub(super) const HEADER_LEN: usize = 20;
 /// How long the length of a frame is.
-const LENGTH: usize = 4;
+const LENGTH_SIZE: usize = 4;
 
 /// One thing that the log keeps, as it stands in a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,44 +51,44 @@ pub(super) enum Record {
 
 impl Record {
     /// Puts the record behind what `buffer` holds.
-    pub(super) fn put(&self, buffer: &mut BytesMut) {
+    pub(super) fn encode(&self, buffer: &mut BytesMut) {
         match self {
             Self::Entry { index, bytes } => {
                 put_entry(*index, buffer, |buffer| buffer.put_slice(bytes))
             }
-            Self::Truncate { from } => put_with(2, buffer, |buffer| buffer.put_u64_le(*from)),
-            Self::Purge { index, id } => put_with(3, buffer, |buffer| {
+            Self::Truncate { from } => put_record(2, buffer, |buffer| buffer.put_u64_le(*from)),
+            Self::Purge { index, id } => put_record(3, buffer, |buffer| {
                 buffer.put_u64_le(*index);
                 buffer.put_slice(id);
             }),
-            Self::Set { slot, value } => put_with(4, buffer, |buffer| {
+            Self::Set { slot, value } => put_record(4, buffer, |buffer| {
                 buffer.put_u8(*slot);
                 buffer.put_slice(value);
             }),
-            Self::Span { first, end } => put_with(5, buffer, |buffer| {
+            Self::Span { first, end } => put_record(5, buffer, |buffer| {
                 buffer.put_u64_le(*first);
                 buffer.put_u64_le(*end);
             }),
-            Self::Seal { next } => put_with(6, buffer, |buffer| buffer.put_u64_le(*next)),
+            Self::Seal { next } => put_record(6, buffer, |buffer| buffer.put_u64_le(*next)),
         }
     }
 
     /// Takes the next record off `bytes`; nothing when that is none.
-    pub(super) fn take(bytes: &mut Bytes) -> Option<Self> {
+    pub(super) fn decode(bytes: &mut Bytes) -> Option<Self> {
         let kind = bytes.try_get_u8().ok()?;
         let length = usize::try_from(bytes.try_get_u32_le().ok()?).ok()?;
         if length > bytes.len() {
             return None;
         }
         let mut rest = bytes.split_to(length);
-        let mut number = || rest.try_get_u64_le().ok();
+        let mut read_u64 = || rest.try_get_u64_le().ok();
         let record = match kind {
-            1 => Self::Entry { index: number()?, bytes: std::mem::take(&mut rest) },
-            2 => Self::Truncate { from: number()? },
-            3 => Self::Purge { index: number()?, id: std::mem::take(&mut rest) },
+            1 => Self::Entry { index: read_u64()?, bytes: std::mem::take(&mut rest) },
+            2 => Self::Truncate { from: read_u64()? },
+            3 => Self::Purge { index: read_u64()?, id: std::mem::take(&mut rest) },
             4 => Self::Set { slot: rest.try_get_u8().ok()?, value: std::mem::take(&mut rest) },
-            5 => Self::Span { first: number()?, end: number()? },
-            6 => Self::Seal { next: number()? },
+            5 => Self::Span { first: read_u64()?, end: read_u64()? },
+            6 => Self::Seal { next: read_u64()? },
             _ => return None,
         };
         rest.is_empty().then_some(record)
@@ -97,55 +97,61 @@ impl Record {
 
 /// Puts an entry whose bytes `write` appends.
 pub(super) fn put_entry(index: u64, buffer: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
-    put_with(1, buffer, |buffer| {
+    put_record(1, buffer, |buffer| {
         buffer.put_u64_le(index);
         write(buffer);
     });
 }
 
-fn put_with(kind: u8, buffer: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
+fn put_record(kind: u8, buffer: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
     buffer.put_u8(kind);
     let at = buffer.len();
     buffer.put_u32_le(0);
     write(buffer);
-    let length = u32::try_from(buffer.len().saturating_sub(at + LENGTH));
+    let length = u32::try_from(buffer.len().saturating_sub(at + LENGTH_SIZE));
     let length = length.expect("a record is far below 4 GiB, since a frame on the wire is");
-    if let Some(place) = buffer.get_mut(at..at + LENGTH) {
-        place.copy_from_slice(&length.to_le_bytes());
+    if let Some(length_field) = buffer.get_mut(at..at + LENGTH_SIZE) {
+        length_field.copy_from_slice(&length.to_le_bytes());
     }
 }
 
 /// How many sectors a frame of so many bytes of records takes.
-pub(super) const fn sectors(prefix: usize, records: usize) -> usize {
-    (prefix + LENGTH + records).div_ceil(BODY)
+pub(super) const fn sector_count(prefix: usize, records_len: usize) -> usize {
+    (prefix + LENGTH_SIZE + records_len).div_ceil(BODY_LEN)
 }
 
 /// Lays a frame out over sectors, to be written at the sector `place` of segment `segment`.
-pub(super) fn lay_out(segment: u64, place: u64, frame: u64, records: &[u8], out: &mut Vec<u8>) {
-    let mut head = Vec::with_capacity(PREFIX + LENGTH);
-    if place == 0 {
+pub(super) fn encode_frame(
+    segment: u64,
+    index: u64,
+    frame: u64,
+    records: &[u8],
+    out: &mut Vec<u8>,
+) {
+    let mut head = Vec::with_capacity(HEADER_LEN + LENGTH_SIZE);
+    if index == 0 {
         head.extend_from_slice(&MAGIC);
         head.extend_from_slice(&VERSION.to_le_bytes());
         head.extend_from_slice(&segment.to_le_bytes());
     }
     let length = u32::try_from(records.len()).expect("a frame is far below 4 GiB");
     head.extend_from_slice(&length.to_le_bytes());
-    let (first, rest) = records.split_at(records.len().min(BODY - head.len()));
+    let (first, rest) = records.split_at(records.len().min(BODY_LEN - head.len()));
     head.extend_from_slice(first);
-    out.reserve(sectors(0, records.len() + PREFIX) * SECTOR);
-    for (body, place) in std::iter::once(&*head).chain(rest.chunks(BODY)).zip(place..) {
+    out.reserve(sector_count(0, records.len() + HEADER_LEN) * SECTOR);
+    for (body, index) in std::iter::once(&*head).chain(rest.chunks(BODY_LEN)).zip(index..) {
         let begin = out.len();
         out.extend_from_slice(body);
-        out.resize(begin + BODY, 0);
+        out.resize(begin + BODY_LEN, 0);
         out.extend_from_slice(&frame.to_le_bytes());
-        let sum = checksum(segment, place, out.get(begin..).unwrap_or_default());
+        let sum = checksum(segment, index, out.get(begin..).unwrap_or_default());
         out.extend_from_slice(&sum.to_le_bytes());
-        out.push(MARK);
+        out.push(END_MARK);
     }
 }
 
-fn checksum(segment: u64, place: u64, bytes: &[u8]) -> u32 {
-    let salt = crc32c(crc32c(0, &segment.to_le_bytes()), &place.to_le_bytes());
+fn checksum(segment: u64, index: u64, bytes: &[u8]) -> u32 {
+    let salt = crc32c(crc32c(0, &segment.to_le_bytes()), &index.to_le_bytes());
     crc32c(salt, bytes)
 }
 
@@ -161,8 +167,8 @@ pub(super) enum Sector<'a> {
 }
 
 /// Looks at the sector `place` of a segment whose file holds `file`.
-pub(super) fn sector(file: &[u8], segment: u64, place: u64) -> Sector<'_> {
-    let begin = usize::try_from(place).unwrap_or(usize::MAX).saturating_mul(SECTOR);
+pub(super) fn decode_sector(file: &[u8], segment: u64, index: u64) -> Sector<'_> {
+    let begin = usize::try_from(index).unwrap_or(usize::MAX).saturating_mul(SECTOR);
     let Some(bytes) = file.get(begin..begin.saturating_add(SECTOR)) else {
         return Sector::Unwritten;
     };
@@ -174,7 +180,7 @@ pub(super) fn sector(file: &[u8], segment: u64, place: u64) -> Sector<'_> {
     };
     match parts() {
         None | Some((0, ..)) => Sector::Unwritten,
-        Some((MARK, sum, covered, frame, body)) if sum == checksum(segment, place, covered) => {
+        Some((END_MARK, sum, covered, frame, body)) if sum == checksum(segment, index, covered) => {
             Sector::Written { frame, body }
         }
         Some(_) => Sector::Damaged,
@@ -182,13 +188,13 @@ pub(super) fn sector(file: &[u8], segment: u64, place: u64) -> Sector<'_> {
 }
 
 /// How many bytes of records a frame has, by its first sector.
-pub(super) fn length(body: &[u8], prefix: usize) -> usize {
-    let bytes = body.get(prefix..).and_then(<[u8]>::first_chunk::<LENGTH>);
+pub(super) fn records_len(body: &[u8], prefix: usize) -> usize {
+    let bytes = body.get(prefix..).and_then(<[u8]>::first_chunk::<LENGTH_SIZE>);
     bytes.map_or(0, |bytes| usize::try_from(u32::from_le_bytes(*bytes)).unwrap_or(usize::MAX))
 }
 
 /// The records of a frame, given the bytes of all its sectors one behind the other.
 pub(super) fn records(bodies: &Bytes, prefix: usize, length: usize) -> Bytes {
-    let begin = (prefix + LENGTH).min(bodies.len());
+    let begin = (prefix + LENGTH_SIZE).min(bodies.len());
     bodies.slice(begin..begin.saturating_add(length).min(bodies.len()))
 }

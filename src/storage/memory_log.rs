@@ -68,39 +68,39 @@ impl<E: Clone> MemoryLog<E> {
 
     /// Takes out entries from `index` on, the last ones first and at most `most` of them; to be called until it gives none.
     #[must_use]
-    pub fn truncate_from(&mut self, index: u64, most: usize) -> Vec<E> {
-        let mut taken = Vec::new();
-        while self.end() > index && taken.len() < most {
+    pub fn truncate_from(&mut self, index: u64, limit: usize) -> Vec<E> {
+        let mut removed = Vec::new();
+        while self.end() > index && removed.len() < limit {
             let Some((entry, bytes)) = self.entries.pop_back() else { break };
             self.bytes = self.bytes.saturating_sub(bytes);
-            taken.push(entry);
+            removed.push(entry);
         }
-        taken
+        removed
     }
 
     /// Takes out entries up to `index`, that one included, at most `most` of them; to be called until it gives none. To
     /// free many entries takes long: do it where it delays no other task.
     #[must_use]
-    pub fn purge_to(&mut self, index: u64, most: usize) -> Vec<E> {
-        let mut taken = Vec::new();
-        while self.first <= index && taken.len() < most {
+    pub fn purge_to(&mut self, index: u64, limit: usize) -> Vec<E> {
+        let mut removed = Vec::new();
+        while self.first <= index && removed.len() < limit {
             let Some((entry, bytes)) = self.entries.pop_front() else { break };
             self.bytes = self.bytes.saturating_sub(bytes);
             self.first = self.first.saturating_add(1);
-            taken.push(entry);
+            removed.push(entry);
         }
-        taken
+        removed
     }
 
     /// The index of the last entry that is followed by at least `bytes` bytes of entries.
     #[must_use]
     pub fn index_before_last(&self, bytes: usize) -> Option<u64> {
-        let mut behind = 0usize;
+        let mut trailing_bytes = 0usize;
         for (offset, (_, size)) in self.entries.iter().enumerate().rev() {
-            if behind >= bytes {
+            if trailing_bytes >= bytes {
                 return Some(self.first.saturating_add(offset as u64));
             }
-            behind = behind.saturating_add(*size);
+            trailing_bytes = trailing_bytes.saturating_add(*size);
         }
         None
     }
@@ -117,15 +117,15 @@ impl<E: Clone> MemoryLog<E> {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => self.end(),
         };
-        let place = |index: u64| {
+        let offset_of = |index: u64| {
             let offset = index.clamp(self.first, self.end()).saturating_sub(self.first);
             usize::try_from(offset).unwrap_or(usize::MAX)
         };
-        let (from, to) = (place(start), place(end).max(place(start)));
-        let mut taken = 0usize;
+        let (from, to) = (offset_of(start), offset_of(end).max(offset_of(start)));
+        let mut total = 0usize;
         let entries = self.entries.range(from..to).take_while(|(_, bytes)| {
-            let fits = taken == 0 || taken.saturating_add(*bytes) <= bytes_max;
-            taken = taken.saturating_add((*bytes).max(1));
+            let fits = total == 0 || total.saturating_add(*bytes) <= bytes_max;
+            total = total.saturating_add((*bytes).max(1));
             fits
         });
         entries.map(|(entry, _)| entry.clone()).collect()

@@ -11,7 +11,7 @@ mod error;
 mod file;
 mod format;
 mod memory_log;
-mod position;
+mod positioned_io;
 mod real;
 mod scan;
 mod sim;

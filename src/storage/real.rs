@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use super::disk::{Disk, DiskFile};
 use super::error::Error;
-use super::position::{read_at, write_all_at};
+use super::positioned_io::{read_at, write_all_at};
 
 /// The file that is locked. It stays empty.
-const LOCK: &str = "lock";
+const LOCK_FILE: &str = "lock";
 
 /// Zeros are written in pieces of so many bytes.
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
@@ -31,23 +31,23 @@ impl RealDisk {
     /// # Errors
     /// [`Error::InUse`] when another process has it open, [`Error::Io`] when it cannot be made or written.
     pub fn open(folder: &Path) -> Result<Self, Error> {
-        let place = || folder.display().to_string();
-        make(folder, sync).map_err(Error::io(place(), "make the folder"))?;
+        let path = || folder.display().to_string();
+        create_folder(folder, sync).map_err(Error::io(path(), "make the folder"))?;
         let mut options = OpenOptions::new();
         let options = options.read(true).write(true).create(true).truncate(false);
-        let lock = options.open(folder.join(LOCK));
-        let lock = lock.map_err(Error::io(place(), "open the lock file"))?;
+        let lock = options.open(folder.join(LOCK_FILE));
+        let lock = lock.map_err(Error::io(path(), "open the lock file"))?;
         match lock.try_lock() {
             Ok(()) => Ok(Self { folder: folder.to_owned(), _lock: lock }),
-            Err(TryLockError::WouldBlock) => Err(Error::InUse { place: place() }),
-            Err(TryLockError::Error(error)) => Err(Error::io(place(), "lock the folder")(error)),
+            Err(TryLockError::WouldBlock) => Err(Error::InUse { place: path() }),
+            Err(TryLockError::Error(error)) => Err(Error::io(path(), "lock the folder")(error)),
         }
     }
 }
 
 /// Makes a folder with all that is missing above it. A name lasts only once the folder in which it stands is synced.
-fn make(folder: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
-    let missing = folder.ancestors().take_while(|above| !is_there(above)).count();
+fn create_folder(folder: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
+    let missing = folder.ancestors().take_while(|ancestor| !exists(ancestor)).count();
     fs::create_dir_all(folder)?;
     let parents = folder.ancestors().skip(1);
     let mut parents =
@@ -64,7 +64,7 @@ fn make(folder: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Res
     })
 }
 
-fn is_there(folder: &Path) -> bool {
+fn exists(folder: &Path) -> bool {
     folder == Path::new("") || folder.exists()
 }
 
@@ -97,7 +97,7 @@ impl Disk for RealDisk {
             let entry = entry?;
             if let (true, Ok(name)) =
                 (entry.file_type()?.is_file(), entry.file_name().into_string())
-                && name != LOCK
+                && name != LOCK_FILE
             {
                 names.push(name);
             }
@@ -176,15 +176,15 @@ mod tests {
 
     #[test]
     fn the_name_of_each_new_folder_is_synced() {
-        let place = tempfile::tempdir().unwrap();
-        let top = place.path();
+        let temp_dir = tempfile::tempdir().unwrap();
+        let top = temp_dir.path();
         let synced = |folder: &Path| {
             let mut synced = Vec::new();
-            let note = |parent: &Path| {
+            let record_and_sync = |parent: &Path| {
                 synced.push(parent.to_owned());
                 sync(parent)
             };
-            make(folder, note).unwrap();
+            create_folder(folder, record_and_sync).unwrap();
             assert!(folder.is_dir());
             synced
         };
@@ -192,7 +192,7 @@ mod tests {
         assert_eq!(synced(&deep), [top.join("a/b"), top.join("a"), top.to_owned()]);
         assert_eq!(synced(&deep), [top.join("a/b")]);
         let fail = |_: &Path| Err(io::Error::other("no disk"));
-        assert_eq!(make(&top.join("d"), fail).unwrap_err().to_string(), "no disk");
-        make(&deep, fail).unwrap();
+        assert_eq!(create_folder(&top.join("d"), fail).unwrap_err().to_string(), "no disk");
+        create_folder(&deep, fail).unwrap();
     }
 }

@@ -22,7 +22,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::error::Error;
-use super::format::{self, BODY, MAGIC, PREFIX, Record, SECTOR, Sector, VERSION};
+use super::format::{self, BODY_LEN, HEADER_LEN, MAGIC, Record, SECTOR, Sector, VERSION};
 
 /// What a segment holds.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub(super) struct Scan {
     /// The sector behind the last whole frame.
     pub(super) end: u64,
     /// The number of the next frame; none if not even the first one is whole.
-    pub(super) next: Option<u64>,
+    pub(super) next_frame: Option<u64>,
     /// The segment that follows, if this one says that it was sealed.
     pub(super) sealed: Option<u64>,
     /// Whether something of one more frame is there.
@@ -42,7 +42,7 @@ pub(super) struct Scan {
 /// Where a segment is read from.
 pub(super) struct Segment<'a> {
     /// For people.
-    pub(super) place: &'a str,
+    pub(super) path: &'a str,
     pub(super) number: u64,
     pub(super) bytes: &'a [u8],
 }
@@ -50,17 +50,17 @@ pub(super) struct Segment<'a> {
 impl Segment<'_> {
     fn damaged(&self, sector: u64, what: &'static str) -> Error {
         let offset = sector.saturating_mul(SECTOR as u64);
-        Error::Damaged { place: self.place.to_owned(), offset, what }
+        Error::Damaged { place: self.path.to_owned(), offset, what }
     }
 
-    fn sector(&self, place: u64) -> Result<Sector<'_>, Error> {
-        match format::sector(self.bytes, self.number, place) {
-            Sector::Damaged => Err(self.damaged(place, "a sector's checksum does not fit")),
+    fn sector(&self, index: u64) -> Result<Sector<'_>, Error> {
+        match format::decode_sector(self.bytes, self.number, index) {
+            Sector::Damaged => Err(self.damaged(index, "a sector's checksum does not fit")),
             sector @ (Sector::Unwritten | Sector::Written { .. }) => Ok(sector),
         }
     }
 
-    fn count(&self) -> u64 {
+    fn sector_count(&self) -> u64 {
         self.bytes.len().div_ceil(SECTOR) as u64
     }
 
@@ -70,7 +70,7 @@ impl Segment<'_> {
         let found = self.bytes.get(MAGIC.len()..).and_then(<[u8]>::first_chunk::<4>);
         match (magic, found.map(|bytes| u32::from_le_bytes(*bytes))) {
             (Some(magic), Some(found)) if magic == MAGIC && found != known => {
-                Err(Error::Version { place: self.place.to_owned(), found, known })
+                Err(Error::Version { place: self.path.to_owned(), found, known })
             }
             _ => Ok(()),
         }
@@ -82,8 +82,8 @@ impl Segment<'_> {
     /// [`Error::Damaged`] and [`Error::Version`].
     pub(super) fn scan(&self, expected: Option<u64>) -> Result<Scan, Error> {
         self.check_version()?;
-        let mut scan = Scan { next: expected, ..Scan::default() };
-        while let Some((records, sectors, frame)) = self.frame(scan.end, scan.next)? {
+        let mut scan = Scan { next_frame: expected, ..Scan::default() };
+        while let Some((records, sectors, frame)) = self.read_frame(scan.end, scan.next_frame)? {
             if scan.sealed.is_some() {
                 return Err(self.damaged(scan.end, "a frame behind the seal"));
             }
@@ -92,14 +92,14 @@ impl Segment<'_> {
             }
             scan.frames.push(records);
             scan.end = scan.end.saturating_add(sectors);
-            scan.next = Some(frame.saturating_add(1));
+            scan.next_frame = Some(frame.saturating_add(1));
         }
         if scan.frames.is_empty() {
-            scan.next = None;
+            scan.next_frame = None;
         }
-        for place in scan.end..self.count() {
-            let Sector::Written { frame, .. } = self.sector(place)? else { continue };
-            let next = scan.next.or(expected);
+        for index in scan.end..self.sector_count() {
+            let Sector::Written { frame, .. } = self.sector(index)? else { continue };
+            let next = scan.next_frame.or(expected);
             if next.is_some_and(|next| frame != next) || scan.sealed.is_some() {
                 return Err(self.damaged(scan.end, "a synced frame is missing before a later one"));
             }
@@ -110,7 +110,7 @@ impl Segment<'_> {
 
     /// Reads the frame that begins at the sector `begin`: its records, how many sectors it has, its number. None when it is not
     /// there as a whole.
-    fn frame(
+    fn read_frame(
         &self,
         begin: u64,
         expected: Option<u64>,
@@ -121,21 +121,21 @@ impl Segment<'_> {
         if expected.is_some_and(|expected| frame != expected) {
             return Err(self.damaged(begin, "a frame out of its order"));
         }
-        let prefix = if begin == 0 { PREFIX } else { 0 };
-        let length = format::length(body, prefix);
-        let sectors = format::sectors(prefix, length) as u64;
-        let rest = self.count().saturating_sub(begin);
+        let prefix = if begin == 0 { HEADER_LEN } else { 0 };
+        let length = format::records_len(body, prefix);
+        let sectors = format::sector_count(prefix, length) as u64;
+        let rest = self.sector_count().saturating_sub(begin);
         let mut bodies = BytesMut::with_capacity(
-            BODY.saturating_mul(usize::try_from(sectors.min(rest)).unwrap_or(0)),
+            BODY_LEN.saturating_mul(usize::try_from(sectors.min(rest)).unwrap_or(0)),
         );
         bodies.extend_from_slice(body);
-        for place in begin.saturating_add(1)..begin.saturating_add(sectors) {
-            match self.sector(place)? {
-                Sector::Written { frame: its, body } if its == frame => {
+        for index in begin.saturating_add(1)..begin.saturating_add(sectors) {
+            match self.sector(index)? {
+                Sector::Written { frame: number, body } if number == frame => {
                     bodies.extend_from_slice(body);
                 }
                 Sector::Written { .. } => {
-                    return Err(self.damaged(place, "a sector of another frame"));
+                    return Err(self.damaged(index, "a sector of another frame"));
                 }
                 Sector::Unwritten | Sector::Damaged => return Ok(None),
             }
@@ -143,7 +143,7 @@ impl Segment<'_> {
         let mut bytes = format::records(&bodies.freeze(), prefix, length);
         let mut records = Vec::new();
         while !bytes.is_empty() {
-            let record = Record::take(&mut bytes);
+            let record = Record::decode(&mut bytes);
             records.push(record.ok_or_else(|| self.damaged(begin, "a malformed record"))?);
         }
         Ok(Some((records, sectors, frame)))
@@ -161,7 +161,7 @@ pub(super) struct Replay {
     pub(super) purged: Option<(u64, Bytes)>,
     /// Which entries there are, those in segments that are gone among them.
     pub(super) span: Span,
-    is_begun: bool,
+    has_records: bool,
 }
 
 /// Which entries a log has: from `first` to before `end`.
@@ -208,7 +208,7 @@ impl Replay {
     ///
     /// # Errors
     /// What is wrong when it cannot stand where it does.
-    pub(super) fn take(&mut self, record: Record) -> Result<(), &'static str> {
+    pub(super) fn apply(&mut self, record: Record) -> Result<(), &'static str> {
         match record {
             Record::Entry { index, bytes } => {
                 if !self.span.push(index) {
@@ -234,7 +234,9 @@ impl Replay {
             }
             Record::Span { first, end } => {
                 let span = Span { first, end };
-                if self.is_begun && span != self.span && !(span.is_empty() && self.span.is_empty())
+                if self.has_records
+                    && span != self.span
+                    && !(span.is_empty() && self.span.is_empty())
                 {
                     return Err("the segment before it held other entries");
                 }
@@ -242,12 +244,12 @@ impl Replay {
             }
             Record::Seal { .. } => {}
         }
-        self.is_begun = true;
+        self.has_records = true;
         Ok(())
     }
 
     /// Tells whether all entries that there must be are there.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         let first = self.entries.front().map_or(self.span.end, |(index, _)| *index);
         self.span.is_empty() || first == self.span.first
     }

@@ -45,9 +45,9 @@ struct State {
     files: BTreeMap<u64, Contents>,
     names: BTreeMap<String, u64>,
     names_synced: BTreeMap<String, u64>,
-    next: u64,
+    last_file_id: u64,
     /// Grows with each power cut; handles of before are dead.
-    power: u64,
+    generation: u64,
     /// How many more writes and syncs succeed.
     calls_left: Option<u64>,
     /// How many writes and syncs there were.
@@ -65,26 +65,26 @@ pub struct SimDisk(Arc<Mutex<State>>, u64);
 struct SimFile {
     disk: Arc<Mutex<State>>,
     file: u64,
-    power: u64,
+    generation: u64,
 }
 
-fn gone() -> io::Error {
+fn power_error() -> io::Error {
     io::Error::other("the power is out")
 }
 
-fn put(bytes: &mut Vec<u8>, offset: usize, new: &[u8]) {
+fn overwrite(bytes: &mut Vec<u8>, offset: usize, new: &[u8]) {
     let end = offset.saturating_add(new.len());
     if bytes.len() < end {
         bytes.resize(end, 0);
     }
-    if let Some(place) = bytes.get_mut(offset..end) {
-        place.copy_from_slice(new);
+    if let Some(target) = bytes.get_mut(offset..end) {
+        target.copy_from_slice(new);
     }
 }
 
 impl State {
     /// Counts a write or a sync; fails when its time has come.
-    fn call(&mut self) -> io::Result<()> {
+    fn count_call(&mut self) -> io::Result<()> {
         self.calls = self.calls.saturating_add(1);
         match &mut self.calls_left {
             Some(0) => Err(io::Error::other("simulated failure")),
@@ -96,12 +96,12 @@ impl State {
         }
     }
 
-    fn used(&self) -> u64 {
+    fn used_bytes(&self) -> u64 {
         self.files.values().map(|file| file.current.len() as u64).sum()
     }
 
     /// Drops files that have no name and cannot be open any more.
-    fn sweep(&mut self) {
+    fn drop_unlinked(&mut self) {
         let (names, synced) = (&self.names, &self.names_synced);
         self.files.retain(|id, _| names.values().chain(synced.values()).any(|named| named == id));
     }
@@ -120,7 +120,7 @@ impl SimDisk {
     pub fn power_cut(&self, survival: Survival) -> Self {
         let mut guard = self.0.lock();
         let state = &mut *guard;
-        state.power = state.power.saturating_add(1);
+        state.generation = state.generation.saturating_add(1);
         (state.calls_left, state.sync_fails) = (None, false);
         let mut rng = StdRng::seed_from_u64(match survival {
             Survival::Sectors(seed) => seed,
@@ -137,11 +137,11 @@ impl SimDisk {
                 let mut rest = bytes.as_slice();
                 while !rest.is_empty() && left > 0 {
                     let piece = (SECTOR - at % SECTOR).min(rest.len()).min(left);
-                    let (now, later) = rest.split_at(piece);
+                    let (head, tail) = rest.split_at(piece);
                     if !matches!(survival, Survival::Sectors(_)) || rng.next_u32() & 1 == 0 {
-                        put(&mut file.synced, at, now);
+                        overwrite(&mut file.synced, at, head);
                     }
-                    (at, rest, left) = (at + piece, later, left - piece);
+                    (at, rest, left) = (at + piece, tail, left - piece);
                 }
             }
             file.current.clone_from(&file.synced);
@@ -156,8 +156,8 @@ impl SimDisk {
         } else {
             state.names = state.names_synced.clone();
         }
-        state.sweep();
-        Self(Arc::clone(&self.0), state.power)
+        state.drop_unlinked();
+        Self(Arc::clone(&self.0), state.generation)
     }
 
     /// Lets so many more writes and syncs succeed; all later ones fail.
@@ -185,16 +185,17 @@ impl SimDisk {
     #[must_use]
     pub fn unsynced(&self) -> u64 {
         let state = self.0.lock();
-        let of = |file: &Contents| file.pending.iter().map(|(_, bytes)| bytes.len() as u64).sum();
-        state.files.values().map(of).max().unwrap_or(0)
+        let pending =
+            |file: &Contents| file.pending.iter().map(|(_, bytes)| bytes.len() as u64).sum();
+        state.files.values().map(pending).max().unwrap_or(0)
     }
 
     /// Flips one bit of a file, synced or not; gives whether there is such a byte.
     #[must_use]
     pub fn flip_bit(&self, name: &str, offset: u64, bit: u8) -> bool {
         self.change(name, |bytes| {
-            let place = usize::try_from(offset).ok().and_then(|offset| bytes.get_mut(offset));
-            place.map(|byte| *byte ^= 1 << (bit & 7)).is_some()
+            let target = usize::try_from(offset).ok().and_then(|offset| bytes.get_mut(offset));
+            target.map(|byte| *byte ^= 1 << (bit & 7)).is_some()
         })
     }
 
@@ -225,7 +226,7 @@ impl SimDisk {
             files: state.files.clone(),
             names: state.names.clone(),
             names_synced: state.names_synced.clone(),
-            next: state.next,
+            last_file_id: state.last_file_id,
             ..State::default()
         };
         Self(Arc::new(Mutex::new(copy)), 0)
@@ -242,44 +243,44 @@ impl SimDisk {
     }
 
     /// Does something with the state, unless the power was cut since.
-    fn with<T>(&self, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+    fn with_state<T>(&self, f: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.0.lock();
-        if state.power != self.1 {
-            return Err(gone());
+        if state.generation != self.1 {
+            return Err(power_error());
         }
-        work(&mut state)
+        f(&mut state)
     }
 
     fn file(&self, file: u64) -> Box<dyn DiskFile> {
-        Box::new(SimFile { disk: Arc::clone(&self.0), file, power: self.1 })
+        Box::new(SimFile { disk: Arc::clone(&self.0), file, generation: self.1 })
     }
 }
 
 impl Disk for SimDisk {
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let found = |state: &mut State| state.names.get(name).copied();
-        let file = self.with(|state| found(state).ok_or(io::ErrorKind::NotFound.into()))?;
+        let lookup = |state: &mut State| state.names.get(name).copied();
+        let file = self.with_state(|state| lookup(state).ok_or(io::ErrorKind::NotFound.into()))?;
         Ok(self.file(file))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let file = self.with(|state| {
-            state.call()?;
-            state.next = state.next.saturating_add(1);
-            state.files.insert(state.next, Contents::default());
-            state.names.insert(name.to_owned(), state.next);
-            Ok(state.next)
+        let file = self.with_state(|state| {
+            state.count_call()?;
+            state.last_file_id = state.last_file_id.saturating_add(1);
+            state.files.insert(state.last_file_id, Contents::default());
+            state.names.insert(name.to_owned(), state.last_file_id);
+            Ok(state.last_file_id)
         })?;
         Ok(self.file(file))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        self.with(|state| Ok(state.names.keys().cloned().collect()))
+        self.with_state(|state| Ok(state.names.keys().cloned().collect()))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.with(|state| {
-            state.call()?;
+        self.with_state(|state| {
+            state.count_call()?;
             let file = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
             state.names.insert(to.to_owned(), file);
             Ok(())
@@ -287,15 +288,15 @@ impl Disk for SimDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.with(|state| {
-            state.call()?;
+        self.with_state(|state| {
+            state.count_call()?;
             state.names.remove(name).map(|_| ()).ok_or(io::ErrorKind::NotFound.into())
         })
     }
 
     fn sync_folder(&self) -> io::Result<()> {
-        self.with(|state| {
-            state.call()?;
+        self.with_state(|state| {
+            state.count_call()?;
             if state.sync_fails {
                 return Err(io::Error::other("simulated failure of a sync"));
             }
@@ -314,41 +315,41 @@ impl Disk for SimDisk {
 }
 
 impl SimFile {
-    fn with<T>(&self, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+    fn with_state<T>(&self, f: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.disk.lock();
-        if state.power != self.power {
-            return Err(gone());
+        if state.generation != self.generation {
+            return Err(power_error());
         }
-        work(&mut state)
+        f(&mut state)
     }
 }
 
 impl DiskFile for SimFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        self.with(|state| {
-            let failed = state.call();
-            let space = state.capacity.map(|most| most.saturating_sub(state.used()));
-            let file = state.files.get_mut(&self.file).ok_or_else(gone)?;
+        self.with_state(|state| {
+            let result = state.count_call();
+            let space = state.capacity.map(|max| max.saturating_sub(state.used_bytes()));
+            let file = state.files.get_mut(&self.file).ok_or_else(power_error)?;
             let end = offset.saturating_add(bytes.len());
-            let more = end.saturating_sub(file.current.len()) as u64;
-            if space.is_some_and(|space| more > space) {
+            let growth = end.saturating_sub(file.current.len()) as u64;
+            if space.is_some_and(|space| growth > space) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             // A write that fails may have been done all the same, and does not survive as if it had been synced.
-            put(&mut file.current, offset, bytes);
+            overwrite(&mut file.current, offset, bytes);
             file.pending.push((offset, bytes.to_vec()));
-            failed
+            result
         })
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        self.with(|state| {
-            let file = state.files.get(&self.file).ok_or_else(gone)?;
-            let there = file.current.get(offset..).unwrap_or_default();
-            let count = there.len().min(buffer.len());
-            if let (Some(to), Some(from)) = (buffer.get_mut(..count), there.get(..count)) {
+        self.with_state(|state| {
+            let file = state.files.get(&self.file).ok_or_else(power_error)?;
+            let available = file.current.get(offset..).unwrap_or_default();
+            let count = available.len().min(buffer.len());
+            if let (Some(to), Some(from)) = (buffer.get_mut(..count), available.get(..count)) {
                 to.copy_from_slice(from);
             }
             Ok(count)
@@ -356,28 +357,28 @@ impl DiskFile for SimFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.with(|state| {
-            state.call()?;
+        self.with_state(|state| {
+            state.count_call()?;
             if state.sync_fails {
                 return Err(io::Error::other("simulated failure of a sync"));
             }
-            let file = state.files.get_mut(&self.file).ok_or_else(gone)?;
+            let file = state.files.get_mut(&self.file).ok_or_else(power_error)?;
             for (offset, bytes) in std::mem::take(&mut file.pending) {
-                put(&mut file.synced, offset, &bytes);
+                overwrite(&mut file.synced, offset, &bytes);
             }
             Ok(())
         })
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        let now = self.len()?;
-        let more = usize::try_from(len.saturating_sub(now)).map_err(io::Error::other)?;
-        if more == 0 { Ok(()) } else { self.write_at(now, &vec![0; more]) }
+        let old_len = self.len()?;
+        let growth = usize::try_from(len.saturating_sub(old_len)).map_err(io::Error::other)?;
+        if growth == 0 { Ok(()) } else { self.write_at(old_len, &vec![0; growth]) }
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.with(|state| {
-            let file = state.files.get(&self.file).ok_or_else(gone)?;
+        self.with_state(|state| {
+            let file = state.files.get(&self.file).ok_or_else(power_error)?;
             Ok(file.current.len() as u64)
         })
     }

@@ -15,9 +15,9 @@ use super::format::{self, Record, SECTOR};
 use super::scan::{Replay, Scan, Segment, Span};
 
 /// The number of the first segment.
-const FIRST: u64 = 1;
+const FIRST_SEGMENT: u64 = 1;
 /// A segment's space is taken in steps of so many bytes, so that a sync seldom has to note a new length.
-const STEP: u64 = 1024 * 1024;
+const ALLOCATION_STEP: u64 = 1024 * 1024;
 
 /// How the log is laid out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,23 +96,23 @@ pub(super) struct Wal<E> {
     slots: BTreeMap<u8, Bytes>,
     purged: Option<(u64, Bytes)>,
     records: BytesMut,
-    laid_out: Vec<u8>,
+    frame_buf: Vec<u8>,
     failure: Option<Error>,
 }
 
-fn name_of(number: u64) -> String {
+fn file_name(number: u64) -> String {
     format!("log-{number:016x}")
 }
 
-fn number_of(name: &str) -> Option<u64> {
+fn parse_file_name(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("log-").filter(|digits| digits.len() == 16)?;
     u64::from_str_radix(digits, 16).ok()
 }
 
 /// The segments that follow each other up to the last one.
-fn consecutive(disk: &dyn Disk) -> Result<(Vec<u64>, Option<u64>), Error> {
+fn list_segments(disk: &dyn Disk) -> Result<(Vec<u64>, Option<u64>), Error> {
     let names = disk.list().map_err(Error::io(disk.place(""), "list the folder"))?;
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_file_name(name)).collect();
     numbers.sort_unstable();
     let mut from = numbers.len().saturating_sub(1);
     while let (Some(before), Some(number)) =
@@ -125,13 +125,13 @@ fn consecutive(disk: &dyn Disk) -> Result<(Vec<u64>, Option<u64>), Error> {
     Ok((numbers.split_off(from), stale))
 }
 
-fn read(disk: &dyn Disk, number: u64) -> Result<Vec<u8>, Error> {
-    let name = name_of(number);
-    let failed = |what| Error::io(disk.place(&name), what);
-    let file = disk.open(&name).map_err(failed("open it"))?;
-    let len = file.len().map_err(failed("read its length"))?;
+fn read_segment(disk: &dyn Disk, number: u64) -> Result<Vec<u8>, Error> {
+    let name = file_name(number);
+    let io_error = |what| Error::io(disk.place(&name), what);
+    let file = disk.open(&name).map_err(io_error("open it"))?;
+    let len = file.len().map_err(io_error("read its length"))?;
     let mut bytes = vec![0; usize::try_from(len).unwrap_or(usize::MAX)];
-    let count = file.read_at(0, &mut bytes).map_err(failed("read it"))?;
+    let count = file.read_at(0, &mut bytes).map_err(io_error("read it"))?;
     bytes.truncate(count);
     Ok(bytes)
 }
@@ -150,7 +150,7 @@ struct Tail {
 }
 
 /// What all segments hold, and where to go on.
-struct Opening {
+struct Recovery {
     replay: Replay,
     segments: VecDeque<(u64, Option<u64>)>,
     tail: Option<Tail>,
@@ -158,78 +158,78 @@ struct Opening {
     torn: Option<String>,
 }
 
-impl Opening {
+impl Recovery {
     fn read(disk: &dyn Disk) -> Result<Self, Error> {
-        let (numbers, stale) = consecutive(disk)?;
-        let mut opening =
+        let (numbers, stale) = list_segments(disk)?;
+        let mut recovery =
             Self { replay: Replay::default(), segments: VecDeque::new(), tail: None, torn: None };
         let mut before: Option<(u64, Scan)> = None;
         for number in numbers {
-            let place = disk.place(&name_of(number));
-            let bytes = read(disk, number)?;
+            let path = disk.place(&file_name(number));
+            let bytes = read_segment(disk, number)?;
             // An unsealed segment still owes its seal, which has a number too.
             let expected = match &before {
-                Some((_, before)) if before.sealed.is_some() => before.next,
-                Some((_, before)) => before.next.map(|next| next.saturating_add(1)),
-                None => (number == FIRST).then_some(1),
+                Some((_, before)) if before.sealed.is_some() => before.next_frame,
+                Some((_, before)) => before.next_frame.map(|next| next.saturating_add(1)),
+                None => (number == FIRST_SEGMENT).then_some(1),
             };
-            let scan = Segment { place: &place, number, bytes: &bytes }.scan(expected)?;
+            let scan = Segment { path: &path, number, bytes: &bytes }.scan(expected)?;
             if let Some((_, before)) = &before {
-                let is_begun = scan.frames.len() > 1 || scan.is_torn && !scan.frames.is_empty();
+                let has_data = scan.frames.len() > 1 || scan.is_torn && !scan.frames.is_empty();
                 match before.sealed {
                     Some(next) if next == number && !scan.frames.is_empty() => {}
                     // Made by one who did not come to sealing the segment before: nothing is in it.
-                    None if !is_begun && !before.is_torn => break,
-                    _ => return Err(damaged(place, "it does not follow the segment before it")),
+                    None if !has_data && !before.is_torn => break,
+                    _ => return Err(damaged(path, "it does not follow the segment before it")),
                 }
-            } else if scan.frames.is_empty() && number != FIRST {
-                return Err(damaged(place, "its first frame is missing"));
+            } else if scan.frames.is_empty() && number != FIRST_SEGMENT {
+                return Err(damaged(path, "its first frame is missing"));
             }
-            opening.take(disk, number, &scan, &place)?;
+            recovery.add_segment(disk, number, &scan, &path)?;
             before = Some((number, scan));
         }
         if let Some((number, Some(next))) = before.map(|(number, scan)| (number, scan.sealed))
-            && opening.tail.is_some_and(|tail| tail.number == number)
+            && recovery.tail.is_some_and(|tail| tail.number == number)
         {
             let what = "the segment before it says that it is there";
-            return Err(Error::Missing { place: disk.place(&name_of(next)), what });
+            return Err(Error::Missing { place: disk.place(&file_name(next)), what });
         }
-        if !opening.replay.is_whole() {
-            let first = opening.segments.front().map_or(FIRST, |(number, _)| *number);
+        if !recovery.replay.is_complete() {
+            let first = recovery.segments.front().map_or(FIRST_SEGMENT, |(number, _)| *number);
             let missing = first.saturating_sub(1).max(stale.map_or(0, |stale| stale + 1));
             let what = "entries in it are still needed";
-            return Err(Error::Missing { place: disk.place(&name_of(missing)), what });
+            return Err(Error::Missing { place: disk.place(&file_name(missing)), what });
         }
-        Ok(opening)
+        Ok(recovery)
     }
 
-    fn take(
+    fn add_segment(
         &mut self,
         disk: &dyn Disk,
         number: u64,
         scan: &Scan,
-        place: &str,
+        path: &str,
     ) -> Result<(), Error> {
         let mut highest = None;
         for record in scan.frames.iter().flatten() {
             if let Record::Entry { index, .. } = record {
                 highest = highest.max(Some(*index));
             }
-            self.replay.take(record.clone()).map_err(|what| damaged(place.to_owned(), what))?;
+            self.replay.apply(record.clone()).map_err(|what| damaged(path.to_owned(), what))?;
         }
-        let Some(next) = scan.next else {
+        let Some(next) = scan.next_frame else {
             return Ok(());
         };
         self.segments.push_back((number, highest));
         let is_fresh = scan.frames.len() < 2;
         self.tail = Some(Tail { number, end: scan.end, frame: next, is_fresh });
-        self.torn = scan.is_torn.then(|| disk.place(&name_of(number)));
+        self.torn = scan.is_torn.then(|| disk.place(&file_name(number)));
         Ok(())
     }
 }
 
-fn damaged(place: String, what: &'static str) -> Error {
-    Error::Damaged { place, offset: 0, what }
+fn damaged(path: String, what: &'static str) -> Error {
+    Error::Damaged { place: path, offset: 0, what }
 }
 
 impl<E> Wal<E> {
@@ -241,18 +241,18 @@ impl<E> Wal<E> {
         disk: Arc<dyn Disk>,
         layout: Layout,
         encode: fn(&E, &mut BytesMut),
-        fresh: BTreeMap<u8, Bytes>,
+        initial_slots: BTreeMap<u8, Bytes>,
     ) -> Result<(Self, Recovered), Error> {
-        let Opening { replay, segments, tail, torn } = Opening::read(&*disk)?;
+        let Recovery { replay, segments, tail, torn } = Recovery::read(&*disk)?;
         let Replay { entries, slots, purged, span, .. } = replay;
-        let slots = if tail.is_some() { slots } else { fresh };
-        let new = Tail { number: FIRST, end: 0, frame: 1, is_fresh: true };
+        let slots = if tail.is_some() { slots } else { initial_slots };
+        let new = Tail { number: FIRST_SEGMENT, end: 0, frame: 1, is_fresh: true };
         let Tail { number, end, frame, is_fresh } = tail.unwrap_or(new);
-        let name = name_of(number);
-        let failed = |what| Error::io(disk.place(&name), what);
+        let name = file_name(number);
+        let io_error = |what| Error::io(disk.place(&name), what);
         let file = match tail {
-            Some(_) => disk.open(&name).map_err(failed("open it"))?,
-            None => disk.create(&name).map_err(failed("create it"))?,
+            Some(_) => disk.open(&name).map_err(io_error("open it"))?,
+            None => disk.create(&name).map_err(io_error("create it"))?,
         };
         let recovered = Recovered {
             entries: entries.into(),
@@ -274,13 +274,13 @@ impl<E> Wal<E> {
             slots,
             purged,
             records: BytesMut::new(),
-            laid_out: Vec::new(),
+            frame_buf: Vec::new(),
             failure: None,
         };
         if tail.is_some() {
             wal.clean_tail()?;
         } else {
-            wal.begin(number)?;
+            wal.start_segment(number)?;
         }
         Ok((wal, recovered))
     }
@@ -303,85 +303,84 @@ impl<E> Wal<E> {
 
     /// Takes away what stands behind the last frame, and segments that do not belong to the log.
     fn clean_tail(&mut self) -> Result<(), Error> {
-        let failed = |what| Error::io(self.disk.place(&name_of(self.number)), what);
+        let io_error = |what| Error::io(self.disk.place(&file_name(self.number)), what);
         let end = self.end.saturating_mul(SECTOR as u64);
-        let len = self.file.len().map_err(failed("read its length"))?;
+        let len = self.file.len().map_err(io_error("read its length"))?;
         if len > end {
             let zeros = vec![0; usize::try_from(len - end).unwrap_or(0)];
-            self.file.write_at(end, &zeros).map_err(failed("write it"))?;
-            self.file.sync_data().map_err(failed("sync it"))?;
+            self.file.write_at(end, &zeros).map_err(io_error("write it"))?;
+            self.file.sync_data().map_err(io_error("sync it"))?;
         }
-        let (place, first) =
-            (self.disk.place(""), self.segments.front().map(|(number, _)| *number));
-        let names = self.disk.list().map_err(Error::io(place.clone(), "list the folder"))?;
+        let (path, first) = (self.disk.place(""), self.segments.front().map(|(number, _)| *number));
+        let names = self.disk.list().map_err(Error::io(path.clone(), "list the folder"))?;
         for name in names {
-            let is_stray = number_of(&name).is_some_and(|number| {
+            let is_stray = parse_file_name(&name).is_some_and(|number| {
                 number > self.number || first.is_some_and(|first| number < first)
             });
             if is_stray {
-                let place = self.disk.place(&name);
-                self.disk.remove(&name).map_err(Error::io(place, "remove it"))?;
+                let path = self.disk.place(&name);
+                self.disk.remove(&name).map_err(Error::io(path, "remove it"))?;
             }
         }
-        self.disk.sync_folder().map_err(Error::io(place, "sync the folder"))
+        self.disk.sync_folder().map_err(Error::io(path, "sync the folder"))
     }
 
     /// Begins a segment with all that is in force, in a file that is there and empty.
-    fn begin(&mut self, number: u64) -> Result<(), Error> {
+    fn start_segment(&mut self, number: u64) -> Result<(), Error> {
         (self.number, self.end, self.is_fresh) = (number, 0, true);
         self.records.clear();
-        Record::Span { first: self.span.first, end: self.span.end }.put(&mut self.records);
+        Record::Span { first: self.span.first, end: self.span.end }.encode(&mut self.records);
         if let Some((index, id)) = self.purged.clone() {
-            Record::Purge { index, id }.put(&mut self.records);
+            Record::Purge { index, id }.encode(&mut self.records);
         }
         for (slot, value) in &self.slots {
-            Record::Set { slot: *slot, value: value.clone() }.put(&mut self.records);
+            Record::Set { slot: *slot, value: value.clone() }.encode(&mut self.records);
         }
         self.write_frame()?;
         self.segments.push_back((number, None));
-        let place = self.disk.place("");
-        self.disk.sync_folder().map_err(Error::io(place, "sync the folder"))
+        let path = self.disk.place("");
+        self.disk.sync_folder().map_err(Error::io(path, "sync the folder"))
     }
 
     /// Writes what is in `records` as one frame, and syncs it.
     fn write_frame(&mut self) -> Result<(), Error> {
-        let failed = |what| Error::io(self.disk.place(&name_of(self.number)), what);
-        self.laid_out.clear();
-        format::lay_out(self.number, self.end, self.frame, &self.records, &mut self.laid_out);
+        let io_error = |what| Error::io(self.disk.place(&file_name(self.number)), what);
+        self.frame_buf.clear();
+        format::encode_frame(self.number, self.end, self.frame, &self.records, &mut self.frame_buf);
         let begin = self.end.saturating_mul(SECTOR as u64);
-        let end = begin.saturating_add(self.laid_out.len() as u64);
-        let len = self.file.len().map_err(failed("read its length"))?;
+        let end = begin.saturating_add(self.frame_buf.len() as u64);
+        let len = self.file.len().map_err(io_error("read its length"))?;
         if end > len {
-            let step = STEP.min(self.layout.segment_bytes);
-            self.file.allocate(end.next_multiple_of(step)).map_err(failed("make it longer"))?;
+            let step = ALLOCATION_STEP.min(self.layout.segment_bytes);
+            self.file.allocate(end.next_multiple_of(step)).map_err(io_error("make it longer"))?;
         }
-        self.file.write_at(begin, &self.laid_out).map_err(failed("write it"))?;
-        self.file.sync_data().map_err(failed("sync it"))?;
+        self.file.write_at(begin, &self.frame_buf).map_err(io_error("write it"))?;
+        self.file.sync_data().map_err(io_error("sync it"))?;
         self.end = end / SECTOR as u64;
         self.frame = self.frame.saturating_add(1);
         Ok(())
     }
 
     /// Goes on in a new segment, unless so many bytes of records and a seal still fit into this one.
-    fn make_space(&mut self, records: usize) -> Result<(), Error> {
-        let needed = self.end.saturating_add(format::sectors(0, records) as u64).saturating_add(1);
+    fn rotate_if_full(&mut self, len: usize) -> Result<(), Error> {
+        let needed = self.end.saturating_add(format::sector_count(0, len) as u64).saturating_add(1);
         if needed.saturating_mul(SECTOR as u64) <= self.layout.segment_bytes || self.is_fresh {
             return Ok(());
         }
         let next = self.number.saturating_add(1);
-        let name = name_of(next);
+        let name = file_name(next);
         let file = self.disk.create(&name);
         let file = file.map_err(Error::io(self.disk.place(&name), "create it"))?;
         let before = (std::mem::replace(&mut self.file, file), self.number, self.end);
         // The seal's number comes first: both frames bear one, and the new segment's must follow it.
         let seal = self.frame;
         self.frame = self.frame.saturating_add(1);
-        self.begin(next)?;
+        self.start_segment(next)?;
         let after = (self.number, self.end, self.frame);
         let new = std::mem::replace(&mut self.file, before.0);
         (self.number, self.end, self.frame) = (before.1, before.2, seal);
         self.records.clear();
-        Record::Seal { next }.put(&mut self.records);
+        Record::Seal { next }.encode(&mut self.records);
         self.write_frame()?;
         self.file = new;
         (self.number, self.end, self.frame) = after;
@@ -402,11 +401,11 @@ impl<E> Wal<E> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
-        let written = self.write_all(batches);
-        if let Err(failure) = &written {
+        let result = self.write_all(batches);
+        if let Err(failure) = &result {
             self.failure = Some(failure.clone());
         }
-        written
+        result
     }
 
     fn write_all<'a>(
@@ -418,45 +417,45 @@ impl<E> Wal<E> {
     {
         let mut records = BytesMut::with_capacity(self.records.capacity());
         for write in batches.clone().flatten() {
-            self.put(write, &mut records);
+            self.encode_write(write, &mut records);
         }
         if records.is_empty() {
             return Ok(());
         }
-        self.make_space(records.len())?;
+        self.rotate_if_full(records.len())?;
         self.records = records;
         self.write_frame()?;
         self.is_fresh = false;
-        let mut purges = false;
+        let mut has_purge = false;
         for write in batches.flatten() {
-            purges |= matches!(write, Write::Purge { .. });
-            self.note(write)?;
+            has_purge |= matches!(write, Write::Purge { .. });
+            self.track_write(write)?;
         }
-        if purges { self.drop_segments() } else { Ok(()) }
+        if has_purge { self.drop_segments() } else { Ok(()) }
     }
 
-    fn put(&self, write: &Write<E>, records: &mut BytesMut) {
+    fn encode_write(&self, write: &Write<E>, records: &mut BytesMut) {
         match write {
             Write::Entry { index, entry } => {
                 format::put_entry(*index, records, |records| (self.encode)(entry, records));
             }
-            Write::Truncate { from } => Record::Truncate { from: *from }.put(records),
+            Write::Truncate { from } => Record::Truncate { from: *from }.encode(records),
             Write::Purge { index, id } => {
-                Record::Purge { index: *index, id: id.clone() }.put(records);
+                Record::Purge { index: *index, id: id.clone() }.encode(records);
             }
             Write::Set { slot, value } => {
-                Record::Set { slot: *slot, value: value.clone() }.put(records);
+                Record::Set { slot: *slot, value: value.clone() }.encode(records);
             }
         }
     }
 
     /// Takes in what was written, for the first frame of the next segment.
-    fn note(&mut self, write: &Write<E>) -> Result<(), Error> {
+    fn track_write(&mut self, write: &Write<E>) -> Result<(), Error> {
         match write {
             Write::Entry { index, .. } => {
                 if !self.span.push(*index) {
-                    let place = self.disk.place(&name_of(self.number));
-                    return Err(damaged(place, "an entry was written out of its order"));
+                    let path = self.disk.place(&file_name(self.number));
+                    return Err(damaged(path, "an entry was written out of its order"));
                 }
                 if let Some((_, highest)) = self.segments.back_mut() {
                     *highest = (*highest).max(Some(*index));
@@ -484,15 +483,15 @@ impl<E> Wal<E> {
             && let Some((number, highest)) = self.segments.front().copied()
             && highest.is_none_or(|highest| highest <= purged)
         {
-            let name = name_of(number);
-            let place = self.disk.place(&name);
-            self.disk.remove(&name).map_err(Error::io(place, "remove it"))?;
+            let name = file_name(number);
+            let path = self.disk.place(&name);
+            self.disk.remove(&name).map_err(Error::io(path, "remove it"))?;
             self.segments.pop_front();
             dropped = true;
         }
         if dropped {
-            let place = self.disk.place("");
-            self.disk.sync_folder().map_err(Error::io(place, "sync the folder"))?;
+            let path = self.disk.place("");
+            self.disk.sync_folder().map_err(Error::io(path, "sync the folder"))?;
         }
         Ok(())
     }

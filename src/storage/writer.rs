@@ -70,21 +70,21 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
         disk: Arc<dyn Disk>,
         layout: Layout,
         encode: fn(&E, &mut BytesMut),
-        fresh: BTreeMap<u8, Bytes>,
+        initial_slots: BTreeMap<u8, Bytes>,
     ) -> Result<(Self, Recovered), Error> {
         let is_blocking = disk.is_blocking();
-        let place = disk.place("");
-        let (wal, recovered) = Wal::open(disk, layout, encode, fresh)?;
+        let path = disk.place("");
+        let (wal, recovered) = Wal::open(disk, layout, encode, initial_slots)?;
         let failure = Arc::new(OnceLock::new());
         if !is_blocking {
             let queue = Queue::Inline(Arc::new(Mutex::new(wal)));
             return Ok((Self { queue, failure }, recovered));
         }
         let (outbox, inbox) = mpsc::channel(QUEUE_MAX);
-        let noted = Arc::clone(&failure);
+        let thread_failure = Arc::clone(&failure);
         let thread = std::thread::Builder::new().name("log".to_owned());
-        let thread = thread.spawn(move || run(wal, inbox, &noted));
-        thread.map_err(Error::io(place, "start a thread for it"))?;
+        let thread = thread.spawn(move || run(wal, inbox, &thread_failure));
+        thread.map_err(Error::io(path, "start a thread for it"))?;
         Ok((Self { queue: Queue::Thread(outbox), failure }, recovered))
     }
 
@@ -114,9 +114,9 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
             }
             Queue::Inline(wal) => {
                 reset.into_iter().for_each(|kept| wal.lock().reset(kept));
-                let written = wal.lock().write(std::iter::once(&writes));
-                note(&self.failure, &written);
-                done(written);
+                let result = wal.lock().write(std::iter::once(&writes));
+                record_failure(&self.failure, &result);
+                done(result);
             }
         }
     }
@@ -129,15 +129,15 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
         match &self.queue {
             Queue::Thread(outbox) => {
                 let (done, durable) = std::sync::mpsc::sync_channel(1);
-                let done: Done = Box::new(move |written| _ = done.send(written));
+                let done: Done = Box::new(move |result| _ = done.send(result));
                 let sent = outbox.blocking_send(WriteBatch { writes, done, reset: None });
                 sent.map_err(|_| self.failure().unwrap_or(Error::Ended))?;
                 durable.recv().map_err(|_| Error::Ended)?
             }
             Queue::Inline(wal) => {
-                let written = wal.lock().write(std::iter::once(&writes));
-                note(&self.failure, &written);
-                written
+                let result = wal.lock().write(std::iter::once(&writes));
+                record_failure(&self.failure, &result);
+                result
             }
         }
     }
@@ -149,27 +149,27 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
     }
 }
 
-fn note(failure: &OnceLock<Error>, written: &Result<(), Error>) {
-    if let Err(error) = written {
+fn record_failure(failure: &OnceLock<Error>, result: &Result<(), Error>) {
+    if let Err(error) = result {
         failure.get_or_init(|| error.clone());
     }
 }
 
 /// The thread: takes what waits, writes it, tells.
 fn run<E>(mut wal: Wal<E>, mut inbox: mpsc::Receiver<WriteBatch<E>>, failure: &OnceLock<Error>) {
-    let (mut writes, mut waiting) = (Vec::new(), Vec::new());
+    let (mut writes, mut callbacks) = (Vec::new(), Vec::new());
     while let Some(first) = inbox.blocking_recv() {
         let mut next = Some(first);
         while let Some(WriteBatch { writes: batch, done, reset }) = next {
             reset.into_iter().for_each(|kept| wal.reset(kept));
             writes.push(batch);
-            waiting.push(done);
+            callbacks.push(done);
             next = (writes.len() < DRAIN_MAX).then(|| inbox.try_recv().ok()).flatten();
         }
-        let written = wal.write(writes.iter());
-        note(failure, &written);
-        for done in waiting.drain(..) {
-            done(written.clone());
+        let result = wal.write(writes.iter());
+        record_failure(failure, &result);
+        for done in callbacks.drain(..) {
+            done(result.clone());
         }
         writes.clear();
     }

@@ -119,19 +119,19 @@ pub(super) fn check_paths(
 }
 
 fn layer_advice(top: &str, target: &[&str]) -> Option<String> {
-    let Some(named) = top_module_of(target) else {
+    let Some(target_top) = top_module_of(target) else {
         let text = target.join("::");
         return Some(format!(
             "'crate::{text}' goes through the root; name the module that owns it"
         ));
     };
     let layer = |name: &str| LAYERS.iter().find(|row| row.0 == name).map_or(u8::MAX, |row| row.1);
-    let inside = named == top || named.starts_with(&format!("{top}/"));
-    (!inside && layer(named) >= layer(top)).then(|| {
+    let inside = target_top == top || target_top.starts_with(&format!("{top}/"));
+    (!inside && layer(target_top) >= layer(top)).then(|| {
         format!(
-            "'{top}' (layer {}) names '{named}' (layer {}); pass it in from above or move it down",
+            "'{top}' (layer {}) names '{target_top}' (layer {}); pass it in from above or move it down",
             layer(top),
-            layer(named)
+            layer(target_top)
         )
     })
 }
@@ -144,12 +144,12 @@ fn inner_layer_advice(home: &[&str], target: &[&str]) -> Option<String> {
         let inner = module.get(1)?;
         layers.iter().position(|layer| layer == inner)
     };
-    let own = layer(home)?;
-    let is_below = layer(target).is_some_and(|named| named <= own);
+    let home_layer = layer(home)?;
+    let is_below = layer(target).is_some_and(|named| named <= home_layer);
     (!is_below).then(|| {
         format!(
             "'{outer}/{}' names '{}', which is above it; pass it in from above or move it down",
-            layers[own],
+            layers[home_layer],
             target.join("::")
         )
     })
@@ -157,16 +157,17 @@ fn inner_layer_advice(home: &[&str], target: &[&str]) -> Option<String> {
 
 fn owner_advice(top: &str, parts: &[&str]) -> Option<String> {
     let path = parts.join("::");
-    let (engine, owners) = OWNERS.iter().find(|(engine, _)| {
-        path == *engine || path.strip_prefix(engine).is_some_and(|rest| rest.starts_with("::"))
+    let (dependency, owners) = OWNERS.iter().find(|(dependency, _)| {
+        path == *dependency
+            || path.strip_prefix(dependency).is_some_and(|rest| rest.starts_with("::"))
     })?;
     if owners.contains(&top) {
         return None;
     }
     Some(match *owners {
-        [] => format!("'{engine}' is not allowed; clippy.toml says what to use instead"),
+        [] => format!("'{dependency}' is not allowed; clippy.toml says what to use instead"),
         _ => format!(
-            "'{engine}' belongs to '{}' alone; go through that module",
+            "'{dependency}' belongs to '{}' alone; go through that module",
             owners.join("' and '")
         ),
     })

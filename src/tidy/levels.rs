@@ -19,7 +19,8 @@ const FILES: &[&str] = &[
 ];
 
 /// Each level with the digest of its lines.
-const SEALED: &[(u16, u64)] = &[(2, 1_125_751_163_285_577_784), (3, 17_151_085_072_595_393_648)];
+const LEVEL_DIGESTS: &[(u16, u64)] =
+    &[(2, 1_125_751_163_285_577_784), (3, 17_151_085_072_595_393_648)];
 
 /// FNV-1a over the lines of each level, without comments.
 fn digests(files: &[String]) -> Vec<(u16, u64)> {
@@ -44,15 +45,19 @@ fn digests(files: &[String]) -> Vec<(u16, u64)> {
 fn golden_bytes_change_only_with_a_new_level() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |file: &&str| std::fs::read_to_string(root.join(file)).unwrap();
-    let found = digests(&FILES.iter().map(read).collect::<Vec<_>>());
-    assert_eq!(found, SEALED, "older nodes must read these bytes: put new ones under a new level");
-    assert_eq!(found.last().map(|(level, _)| Level::new(*level)), Some(Level::NEWEST));
+    let actual = digests(&FILES.iter().map(read).collect::<Vec<_>>());
+    assert_eq!(
+        actual, LEVEL_DIGESTS,
+        "older nodes must read these bytes: put new ones under a new level"
+    );
+    assert_eq!(actual.last().map(|(level, _)| Level::new(*level)), Some(Level::NEWEST));
 }
 
 #[test]
 fn a_changed_line_changes_the_digest_of_its_level_alone() {
-    let of = |text: &str| digests(&[text.to_owned()]);
-    let (before, after) = (of("a\n# Level 3\nb\n"), of("# A comment\na\n# Level 3\nb\nc\n"));
+    let digest = |text: &str| digests(&[text.to_owned()]);
+    let (before, after) =
+        (digest("a\n# Level 3\nb\n"), digest("# A comment\na\n# Level 3\nb\nc\n"));
     assert_eq!(before[0], after[0]);
     assert_ne!(before[1], after[1]);
 }

@@ -24,7 +24,7 @@ const CATCH_ALL_NAMES: &[&str] = &["types", "util", "utils", "helpers", "common"
 const SHARED_FILES: &[&str] = &["src/error.rs", "src/config.rs", "src/error", "src/config"];
 
 /// Macros that leave something undone.
-const UNDONE: &[&str] = &["todo", "unimplemented"];
+const PLACEHOLDER_MACROS: &[&str] = &["todo", "unimplemented"];
 
 /// Words that users must not meet, and what to write instead.
 const JARGON: &[(&str, &str)] =
@@ -62,7 +62,8 @@ const ROOTS: &[&str] = &[
     ".ci",
     "",
 ];
-const LEFT_OUT: &[&str] = &["target", "node_modules", ".git", "Cargo.lock", "package-lock.json"];
+const IGNORED_NAMES: &[&str] =
+    &["target", "node_modules", ".git", "Cargo.lock", "package-lock.json"];
 
 /// Checks all rules over the given files, of which one may be ARCHITECTURE.md.
 fn check(sources: &[Source]) -> Vec<Finding> {
@@ -76,7 +77,7 @@ fn check(sources: &[Source]) -> Vec<Finding> {
         if source.path.ends_with(".rs") {
             let tokens = tokens(&source.text);
             check_sizes(source, &tokens, &mut report);
-            check_left_undone(&tokens, &mut report);
+            check_placeholders(&tokens, &mut report);
             if source.path.starts_with("src/") {
                 check_paths(source, &tokens, &mut report);
             }
@@ -183,23 +184,23 @@ fn function_end(tokens: &[Token<'_>], start: usize) -> usize {
     tokens.last().map_or(0, |token| token.line)
 }
 
-fn check_left_undone(tokens: &[Token<'_>], report: &mut impl FnMut(usize, String)) {
-    for three in tokens.windows(3) {
-        match [three[0].text, three[1].text, three[2].text] {
+fn check_placeholders(tokens: &[Token<'_>], report: &mut impl FnMut(usize, String)) {
+    for window in tokens.windows(3) {
+        match [window[0].text, window[1].text, window[2].text] {
             ["#", "[", "ignore"] => {
                 report(
-                    three[0].line,
+                    window[0].line,
                     "a test that is left out proves nothing; fix or remove it".to_owned(),
                 );
             }
             ["mod", name, "{"] if CATCH_ALL_NAMES.contains(&name) => {
                 report(
-                    three[0].line,
+                    window[0].line,
                     format!("'{name}' is a catch-all; name it after what it owns"),
                 );
             }
-            [name, "!", _] if UNDONE.contains(&name) => {
-                report(three[0].line, format!("'{name}!' left behind; build it or leave it out"));
+            [name, "!", _] if PLACEHOLDER_MACROS.contains(&name) => {
+                report(window[0].line, format!("'{name}!' left behind; build it or leave it out"));
             }
             _ => {}
         }
@@ -207,27 +208,27 @@ fn check_left_undone(tokens: &[Token<'_>], report: &mut impl FnMut(usize, String
 }
 
 fn read_tree(root: &Path) -> Vec<Source> {
-    let mut found = Vec::new();
+    let mut sources = Vec::new();
     for start in ROOTS {
-        read_folder(root, start, &mut found);
+        read_folder(root, start, &mut sources);
     }
-    found
+    sources
 }
 
-fn read_folder(root: &Path, folder: &str, found: &mut Vec<Source>) {
+fn read_folder(root: &Path, folder: &str, sources: &mut Vec<Source>) {
     let Ok(entries) = fs::read_dir(root.join(folder)) else { return };
     for entry in entries.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let path = if folder.is_empty() { name.clone() } else { format!("{folder}/{name}") };
-        if LEFT_OUT.contains(&name.as_str()) || entry.path().is_symlink() {
+        if IGNORED_NAMES.contains(&name.as_str()) || entry.path().is_symlink() {
             continue;
         }
         if entry.path().is_dir() {
             if !folder.is_empty() {
-                read_folder(root, &path, found);
+                read_folder(root, &path, sources);
             }
         } else if let Ok(text) = fs::read_to_string(entry.path()) {
-            found.push(Source { path, text });
+            sources.push(Source { path, text });
         }
     }
 }

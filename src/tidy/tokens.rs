@@ -14,7 +14,7 @@ pub(super) fn is_word(text: &str) -> bool {
 }
 
 pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
-    let mut found = Vec::new();
+    let mut tokens = Vec::new();
     let (mut rest, mut line) = (text, 1);
     while let Some(first) = rest.chars().next() {
         let word = rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len());
@@ -26,12 +26,12 @@ pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
         };
         let (token, tail) = rest.split_at(length);
         if is_token {
-            found.push(Token { text: token, line });
+            tokens.push(Token { text: token, line });
         }
         line += token.matches('\n').count();
         rest = tail;
     }
-    found
+    tokens
 }
 
 /// Gives the length of the comment, string, character or lifetime mark that `rest` begins with.
@@ -87,7 +87,7 @@ pub(super) struct PathUse<'a> {
 }
 
 pub(super) fn paths<'a>(tokens: &[Token<'a>]) -> Vec<PathUse<'a>> {
-    let mut found = Vec::new();
+    let mut uses = Vec::new();
     let mut braces: Vec<bool> = Vec::new();
     let mut index = 0;
     while let Some(token) = tokens.get(index) {
@@ -105,13 +105,13 @@ pub(super) fn paths<'a>(tokens: &[Token<'a>]) -> Vec<PathUse<'a>> {
         if is_word(token.text) && is_head || token.text == "{" && before(1) == "use" {
             let inline_depth = braces.iter().filter(|is_mod| **is_mod).count();
             index = read_path(tokens, index, &[], &mut |line, parts| {
-                found.push(PathUse { line, parts, inline_depth });
+                uses.push(PathUse { line, parts, inline_depth });
             });
         } else {
             index += 1;
         }
     }
-    found
+    uses
 }
 
 /// Reads one path or group from `index` on, reports each whole path, and gives the index behind it.
@@ -141,9 +141,9 @@ fn read_path<'a>(
         }
         parts.push(token.text);
         index += 1;
-        let goes_on = tokens.get(index).is_some_and(|next| next.text == "::")
+        let continues = tokens.get(index).is_some_and(|next| next.text == "::")
             && tokens.get(index + 1).is_some_and(|next| next.text != "<");
-        if !goes_on {
+        if !continues {
             report(token.line, parts);
             if tokens.get(index).is_some_and(|next| next.text == "as") {
                 index += 2;

@@ -8,24 +8,25 @@ use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval_at, sleep_until};
 
 thread_local! {
-    static FIRST: Instant = Instant::now();
+    static ORIGIN: Instant = Instant::now();
 }
 
 /// The last beat of `period` up to `now`.
-fn last(first: Instant, now: Instant, period: Duration) -> Instant {
+fn last_beat(origin: Instant, now: Instant, period: Duration) -> Instant {
     // A simulated clock may be behind the first beat. It then has beats of its own.
-    let past = now.saturating_duration_since(first).as_nanos().checked_rem(period.as_nanos());
-    now - Duration::from_nanos_u128(past.unwrap_or(0))
+    let phase = now.saturating_duration_since(origin).as_nanos().checked_rem(period.as_nanos());
+    now - Duration::from_nanos_u128(phase.unwrap_or(0))
 }
 
 /// Waits for the next beat of `period`: for that long at most.
 pub(crate) fn next(period: Duration) -> Sleep {
-    sleep_until(last(FIRST.with(|first| *first), Instant::now(), period) + period)
+    sleep_until(last_beat(ORIGIN.with(|origin| *origin), Instant::now(), period) + period)
 }
 
 /// Ticks at once, and then at each beat of `period`.
 pub(crate) fn every(period: Duration) -> Interval {
-    let mut ticks = interval_at(last(FIRST.with(|first| *first), Instant::now(), period), period);
+    let mut ticks =
+        interval_at(last_beat(ORIGIN.with(|origin| *origin), Instant::now(), period), period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     ticks
 }
@@ -35,11 +36,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beats_fall_together_whenever_they_are_asked_for() {
-        let (first, millis) = (Instant::now(), Duration::from_millis);
+    fn beats_align_regardless_of_start_time() {
+        let (origin, millis) = (Instant::now(), Duration::from_millis);
         for (now, period) in [(200, 50), (249, 50), (217, 100), (399, 200)] {
-            assert_eq!(last(first, first + millis(now), millis(period)), first + millis(200));
+            assert_eq!(
+                last_beat(origin, origin + millis(now), millis(period)),
+                origin + millis(200)
+            );
         }
-        assert_eq!(last(first + millis(7), first, millis(50)), first);
+        assert_eq!(last_beat(origin + millis(7), origin, millis(50)), origin);
     }
 }

@@ -11,9 +11,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::Timestamp;
 
 /// Both clocks are read within this time of each other, unless the process is held up again and again.
-const TOGETHER: Duration = Duration::from_millis(1);
+const READ_GAP_MAX: Duration = Duration::from_millis(1);
 /// How often that is tried.
-const READINGS_MAX: usize = 4;
+const READ_ATTEMPTS_MAX: usize = 4;
 
 /// Tells the wall-clock time and the time that goes by. The real ones in production, those that follow the paused timers in a
 /// simulation.
@@ -82,9 +82,9 @@ impl Clock {
     #[must_use]
     pub fn read(&self) -> Reading {
         let mut steady = self.elapsed();
-        for _ in 1..READINGS_MAX {
+        for _ in 1..READ_ATTEMPTS_MAX {
             let (unix, after) = (self.now(), self.elapsed());
-            if after.saturating_sub(steady) <= TOGETHER {
+            if after.saturating_sub(steady) <= READ_GAP_MAX {
                 return Reading { unix, steady: after };
             }
             steady = after;
@@ -106,14 +106,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn simulated_clock_follows_the_paused_timers() {
         let clock = Clock::simulated(Timestamp::from_millis(1_000));
-        let begun = clock.elapsed();
+        let start = clock.elapsed();
         tokio::time::advance(Duration::from_millis(250)).await;
         assert_eq!(clock.now(), Timestamp::from_millis(1_250));
-        assert_eq!(clock.elapsed() - begun, Duration::from_millis(250));
+        assert_eq!(clock.elapsed() - start, Duration::from_millis(250));
     }
 
     #[test]
-    fn the_clocks_of_this_machine_go_on() {
+    fn system_clocks_advance() {
         let clock = Clock::system();
         let first = clock.read();
         let mut last = first;

@@ -18,8 +18,8 @@ pub(crate) type Moment = SystemTime;
 
 /// Gives the moment `since` the beginning of a clock of our own, which cannot be set. It is no time of day.
 #[must_use]
-pub(crate) fn on_own_clock(since: Duration) -> Moment {
-    UNIX_EPOCH + since
+pub(crate) fn monotonic_moment(elapsed: Duration) -> Moment {
+    UNIX_EPOCH + elapsed
 }
 
 /// Waits until a deadline, and for ever without one.
@@ -67,7 +67,7 @@ impl Timestamp {
 
 /// So far apart a wall clock and the Unix time that a state was told of may be before it is told again: more than two readings
 /// differ by when nothing has happened, less than a client notices.
-pub(crate) const UNNOTICED: Duration = Duration::from_millis(5);
+pub(crate) const DRIFT_TOLERANCE: Duration = Duration::from_millis(5);
 
 /// How far Unix time is ahead of a steady clock that counts milliseconds too; negative if it is behind.
 #[derive(
@@ -147,15 +147,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offset_leads_from_one_clock_to_the_other_and_back() {
+    fn offset_converts_between_clocks_both_ways() {
         for (unix, steady) in [(5_000, 2_000), (2_000, 5_000), (7, 7)] {
             let (unix, steady) = (Timestamp::from_millis(unix), Timestamp::from_millis(steady));
             let offset = UnixOffset::between(unix, steady);
             assert_eq!((offset.to_unix(steady), offset.to_steady(unix)), (unix, steady));
         }
-        let far = UnixOffset::from_millis(-10);
-        assert_eq!(far.to_unix(Timestamp::from_millis(3)), Timestamp::ZERO);
-        assert_eq!(far.to_steady(Timestamp(u64::MAX)), Timestamp(u64::MAX));
-        assert_eq!(far.distance(UnixOffset::from_millis(5)), Duration::from_millis(15));
+        let negative = UnixOffset::from_millis(-10);
+        assert_eq!(negative.to_unix(Timestamp::from_millis(3)), Timestamp::ZERO);
+        assert_eq!(negative.to_steady(Timestamp(u64::MAX)), Timestamp(u64::MAX));
+        assert_eq!(negative.distance(UnixOffset::from_millis(5)), Duration::from_millis(15));
     }
 }

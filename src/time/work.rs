@@ -10,26 +10,26 @@ use tokio::time::Instant;
 /// Measures the work of the thread that started it. Only that thread may read it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WorkTimer {
-    begun: Instant,
-    processor: Option<Duration>,
+    started_at: Instant,
+    cpu_at_start: Option<Duration>,
 }
 
 impl WorkTimer {
     /// Starts now. Cost: one system call.
     pub(crate) fn start() -> Self {
-        Self { begun: Instant::now(), processor: processor_time() }
+        Self { started_at: Instant::now(), cpu_at_start: processor_time() }
     }
 
     /// The work so far. It is never more than the time that went by, so it stands still with a simulated clock.
-    pub(crate) fn worked(&self) -> Duration {
-        let elapsed = self.begun.elapsed();
-        let used = self.processor.zip(processor_time());
+    pub(crate) fn cpu_time(&self) -> Duration {
+        let elapsed = self.started_at.elapsed();
+        let used = self.cpu_at_start.zip(processor_time());
         used.map_or(elapsed, |(then, now)| now.saturating_sub(then).min(elapsed))
     }
 
     /// Tells whether the work exceeds `limit`. It makes no system call before that much time has gone by.
     pub(crate) fn exceeds(&self, limit: Duration) -> bool {
-        self.begun.elapsed() > limit && self.worked() > limit
+        self.started_at.elapsed() > limit && self.cpu_time() > limit
     }
 }
 

@@ -16,23 +16,23 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::close::{self, MALFORMED, REFUSED, STOOD_STILL, SUPERSEDED};
+use super::close::{self, MALFORMED, REFUSED, STALLED, SUPERSEDED};
 use super::frame::{FrameReceiver, FrameSender};
 use super::liveness::Dialler;
 use super::notice::Kind;
-use super::stream::{self, Opening};
+use super::stream::{self, StreamHeader};
 use super::{Class, Config, Error, Inbound, Remote, Shared, hello};
 use crate::ids::NodeId;
 
 /// Handshakes under way, all together and by IP address.
 #[derive(Debug, Default)]
-struct Counts {
-    all: usize,
+struct HandshakeCounts {
+    total: usize,
     by_ip: BTreeMap<IpAddr, usize>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct HandshakeGate(Mutex<Counts>);
+pub(super) struct HandshakeGate(Mutex<HandshakeCounts>);
 
 /// A counted handshake; gives its place back when dropped.
 struct HandshakeSlot {
@@ -41,14 +41,14 @@ struct HandshakeSlot {
 }
 
 impl HandshakeGate {
-    fn enter(self: &Arc<Self>, ip: IpAddr, config: &Config) -> Option<HandshakeSlot> {
+    fn try_acquire(self: &Arc<Self>, ip: IpAddr, config: &Config) -> Option<HandshakeSlot> {
         let mut counts = self.0.lock();
-        let of_ip = counts.by_ip.get(&ip).copied().unwrap_or(0);
-        if counts.all >= config.handshakes_max || of_ip >= config.handshakes_per_ip_max {
+        let ip_count = counts.by_ip.get(&ip).copied().unwrap_or(0);
+        if counts.total >= config.handshakes_max || ip_count >= config.handshakes_per_ip_max {
             return None;
         }
-        counts.all += 1;
-        counts.by_ip.insert(ip, of_ip + 1);
+        counts.total += 1;
+        counts.by_ip.insert(ip, ip_count + 1);
         drop(counts);
         Some(HandshakeSlot { gate: Arc::clone(self), ip })
     }
@@ -57,10 +57,10 @@ impl HandshakeGate {
 impl Drop for HandshakeSlot {
     fn drop(&mut self) {
         let mut counts = self.gate.0.lock();
-        counts.all = counts.all.saturating_sub(1);
-        let of_ip = counts.by_ip.get(&self.ip).copied().unwrap_or(0);
-        if of_ip > 1 {
-            counts.by_ip.insert(self.ip, of_ip - 1);
+        counts.total = counts.total.saturating_sub(1);
+        let ip_count = counts.by_ip.get(&self.ip).copied().unwrap_or(0);
+        if ip_count > 1 {
+            counts.by_ip.insert(self.ip, ip_count - 1);
         } else {
             counts.by_ip.remove(&self.ip);
         }
@@ -69,16 +69,16 @@ impl Drop for HandshakeSlot {
 
 /// The connections that peers hold, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Guests(Mutex<BTreeMap<NodeId, (Remote, Vec<quinn::Connection>)>>);
+pub(super) struct InboundConnections(Mutex<BTreeMap<NodeId, (Remote, Vec<quinn::Connection>)>>);
 
 /// A connection's entry in [`Guests`]; taken out when dropped.
 struct Registration {
-    guests: Arc<Guests>,
+    inbound: Arc<InboundConnections>,
     id: NodeId,
     connection: quinn::Connection,
 }
 
-impl Guests {
+impl InboundConnections {
     /// Adds a connection and closes the oldest of the same node when it has too many.
     fn add(
         self: &Arc<Self>,
@@ -87,52 +87,56 @@ impl Guests {
         config: &Config,
     ) -> Result<Registration, String> {
         let id = remote.id;
-        let mut guests = self.0.lock();
-        if guests.len() >= config.nodes_max && !guests.contains_key(&id) {
+        let mut peers = self.0.lock();
+        if peers.len() >= config.nodes_max && !peers.contains_key(&id) {
             return Err(format!(
                 "{} nodes are connected, the limit is {}",
-                guests.len(),
+                peers.len(),
                 config.nodes_max
             ));
         }
-        let (known, own) = guests.entry(id).or_insert_with(|| (remote.clone(), Vec::new()));
-        known.clone_from(remote);
-        own.push(connection.clone());
-        let surplus = own.len().saturating_sub(config.connections_per_node_max.max(1));
-        own.drain(..surplus).for_each(|oldest| oldest.close(SUPERSEDED, b""));
-        Ok(Registration { guests: Arc::clone(self), id, connection: connection.clone() })
+        let (stored, connections) = peers.entry(id).or_insert_with(|| (remote.clone(), Vec::new()));
+        stored.clone_from(remote);
+        connections.push(connection.clone());
+        let surplus = connections.len().saturating_sub(config.connections_per_node_max.max(1));
+        connections.drain(..surplus).for_each(|oldest| oldest.close(SUPERSEDED, b""));
+        Ok(Registration { inbound: Arc::clone(self), id, connection: connection.clone() })
     }
 
     /// How many connections there are that have not ended.
     pub(super) fn count(&self) -> usize {
-        let guests = self.0.lock();
-        guests.values().flat_map(|(_, all)| all).filter(|it| it.close_reason().is_none()).count()
+        let peers = self.0.lock();
+        peers
+            .values()
+            .flat_map(|(_, connections)| connections)
+            .filter(|it| it.close_reason().is_none())
+            .count()
     }
 
     /// Who holds a connection, and from where the latest one comes.
     pub(super) fn callers(&self) -> Vec<(Remote, SocketAddr)> {
-        let from = |(remote, all): &(Remote, Vec<quinn::Connection>)| {
-            let open = all.last().filter(|it| it.close_reason().is_none())?;
+        let with_source = |(remote, connections): &(Remote, Vec<quinn::Connection>)| {
+            let open = connections.last().filter(|it| it.close_reason().is_none())?;
             Some((remote.clone(), open.remote_address()))
         };
-        self.0.lock().values().filter_map(from).collect()
+        self.0.lock().values().filter_map(with_source).collect()
     }
 
     /// Ends the connections of every peer; tells how many there were.
-    pub(super) fn end_all(&self) -> usize {
-        let guests = self.0.lock();
-        let all = guests.values().flat_map(|(_, all)| all);
-        all.map(|connection| connection.close(STOOD_STILL, b"")).count()
+    pub(super) fn close_all(&self) -> usize {
+        let peers = self.0.lock();
+        let connections = peers.values().flat_map(|(_, connections)| connections);
+        connections.map(|connection| connection.close(STALLED, b"")).count()
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut guests = self.guests.0.lock();
-        if let Some((_, own)) = guests.get_mut(&self.id) {
-            own.retain(|held| held.stable_id() != self.connection.stable_id());
-            if own.is_empty() {
-                guests.remove(&self.id);
+        let mut peers = self.inbound.0.lock();
+        if let Some((_, connections)) = peers.get_mut(&self.id) {
+            connections.retain(|other| other.stable_id() != self.connection.stable_id());
+            if connections.is_empty() {
+                peers.remove(&self.id);
             }
         }
     }
@@ -153,9 +157,9 @@ pub(super) async fn run(
             continue;
         }
         let address = incoming.remote_address();
-        match gate.enter(address.ip(), &shared.config) {
-            Some(place) => {
-                tokio::spawn(guest(Arc::clone(&shared), incoming, place, inbox.clone()));
+        match gate.try_acquire(address.ip(), &shared.config) {
+            Some(slot) => {
+                tokio::spawn(handle_connection(Arc::clone(&shared), incoming, slot, inbox.clone()));
                 // One handshake for each turn of the runtime, so that a heartbeat waits for no more.
                 tokio::task::yield_now().await;
             }
@@ -165,36 +169,35 @@ pub(super) async fn run(
 }
 
 /// One connection from its first packet to its end.
-async fn guest(
+async fn handle_connection(
     shared: Arc<Shared>,
     incoming: quinn::Incoming,
-    place: HandshakeSlot,
+    slot: HandshakeSlot,
     inbox: mpsc::Sender<Inbound>,
 ) {
     let address = incoming.remote_address();
     let admitted = admit(&shared, incoming, address);
     let admitted = tokio::time::timeout(shared.config.handshake_timeout, admitted).await;
-    drop(place);
+    drop(slot);
     let Ok(Some((registration, remote, version))) = admitted else { return };
     let connection = &registration.connection;
-    if version >= hello::TERMS_SINCE {
+    if version >= hello::CAPABILITIES_SINCE {
         shared.liveness.add(remote.id, connection, Dialler::Peer);
     }
     tokio::select! {
         () = serve(&shared, connection, &remote, &inbox) => {}
         // Later versions judge the terms themselves.
-        Some(reason) = outdated(&shared, &remote), if version < hello::TERMS_SINCE => {
-            connection.close(REFUSED, close::shortened(&reason));
+        Some(reason) = wait_until_outdated(&shared, &remote), if version < hello::CAPABILITIES_SINCE => {
+            connection.close(REFUSED, close::truncate(&reason));
         }
     }
 }
 
 /// Waits until the feature level has risen above a node of release 0.2.0; gives what to tell it.
-async fn outdated(shared: &Shared, remote: &Remote) -> Option<String> {
-    let mut terms = shared.terms.subscribe();
-    let terms =
-        terms.wait_for(|terms| hello::outdated(&remote.name, terms).is_some()).await.ok()?;
-    hello::outdated(&remote.name, &terms)
+async fn wait_until_outdated(shared: &Shared, remote: &Remote) -> Option<String> {
+    let mut caps = shared.capabilities.subscribe();
+    let caps = caps.wait_for(|caps| hello::outdated(&remote.name, caps).is_some()).await.ok()?;
+    hello::outdated(&remote.name, &caps)
 }
 
 /// TLS and the hello. None when the peer does not come in; the reason was told to it and to the log.
@@ -210,9 +213,9 @@ async fn admit(
     let connection = match connection {
         Ok(connection) => connection,
         Err(error) => {
-            let error = close::of_connection(&error, address);
+            let error = close::connection_error(&error, address);
             if let Error::Refused { reason, .. } = &error {
-                shared.notices.warn(address, Kind::Handshake, reason);
+                shared.warnings.warn(address, Kind::Handshake, reason);
             } else {
                 tracing::debug!(%address, "handshake failed: {error}");
             }
@@ -222,8 +225,8 @@ async fn admit(
     match receive_hello(shared, &connection, address).await {
         Ok(admitted) => Some(admitted),
         Err(Error::Refused { reason, .. }) => {
-            connection.close(REFUSED, close::shortened(&reason));
-            shared.notices.warn(address, Kind::Hello, &reason);
+            connection.close(REFUSED, close::truncate(&reason));
+            shared.warnings.warn(address, Kind::Hello, &reason);
             None
         }
         Err(error) => {
@@ -240,15 +243,15 @@ async fn receive_hello(
     address: SocketAddr,
 ) -> Result<(Registration, Remote, u16), Error> {
     let refused = |reason| Error::Refused { address, reason };
-    let (stream, hellos) =
-        connection.accept_bi().await.map_err(|e| close::of_connection(&e, address))?;
+    let (stream, recv) =
+        connection.accept_bi().await.map_err(|e| close::connection_error(&e, address))?;
     let mut sender = FrameSender::new(stream, address, Class::Control, hello::SIZE_MAX);
-    let mut receiver = FrameReceiver::new(hellos, address, Class::Control, hello::SIZE_MAX);
+    let mut receiver = FrameReceiver::new(recv, address, Class::Control, hello::SIZE_MAX);
     let hello = receiver.receive().await?.ok_or(Error::Malformed { what: "hello" })?;
-    let terms = shared.terms.borrow().clone();
-    let (remote, version) = hello::judge(&shared.identity, &terms, &hello).map_err(refused)?;
-    let registration = shared.guests.add(&remote, connection, &shared.config).map_err(refused)?;
-    sender.send(hello::welcome(&shared.identity, &terms, shared.advertised, version)).await?;
+    let caps = shared.capabilities.borrow().clone();
+    let (remote, version) = hello::validate(&shared.identity, &caps, &hello).map_err(refused)?;
+    let registration = shared.inbound.add(&remote, connection, &shared.config).map_err(refused)?;
+    sender.send(hello::welcome(&shared.identity, &caps, shared.advertised, version)).await?;
     sender.finish();
     Ok((registration, remote, version))
 }
@@ -267,8 +270,8 @@ async fn serve(
             opened = connection.accept_bi() => opened,
             datagram = connection.read_datagram() => match datagram {
                 Ok(datagram) => {
-                    if !shared.liveness.take(&datagram) {
-                        shared.mail.take(&sender, &datagram);
+                    if !shared.liveness.receive(&datagram) {
+                        shared.datagrams.receive(&sender, &datagram);
                     }
                     continue;
                 }
@@ -276,19 +279,19 @@ async fn serve(
             },
         };
         match opened {
-            Ok((stream, receiving)) => {
-                let take = Take {
+            Ok((stream, recv)) => {
+                let acceptor = StreamAcceptor {
                     shared: Arc::clone(shared),
                     connection: connection.clone(),
                     remote: remote.clone(),
                     inbox: inbox.clone(),
                 };
-                tokio::spawn(take.run(stream, receiving));
+                tokio::spawn(acceptor.run(stream, recv));
             }
             Err(error) => {
                 let address = connection.remote_address();
-                if let Error::Refused { reason, .. } = close::of_connection(&error, address) {
-                    shared.notices.warn(address, Kind::Hello, &reason);
+                if let Error::Refused { reason, .. } = close::connection_error(&error, address) {
+                    shared.warnings.warn(address, Kind::Hello, &reason);
                 }
                 tracing::debug!(node = %remote.id, name = %remote.name, "incoming link ended: {error}");
                 return;
@@ -298,38 +301,38 @@ async fn serve(
 }
 
 /// What it takes to hand over one stream.
-struct Take {
+struct StreamAcceptor {
     shared: Arc<Shared>,
     connection: quinn::Connection,
     remote: Remote,
     inbox: mpsc::Sender<Inbound>,
 }
 
-impl Take {
+impl StreamAcceptor {
     /// Reads the purpose of a stream and hands it over. Streams are as many as the connection allows, so are these.
-    async fn run(self, stream: quinn::SendStream, receiving: quinn::RecvStream) {
+    async fn run(self, stream: quinn::SendStream, recv: quinn::RecvStream) {
         let limit = self.shared.config.handshake_timeout;
         let address = self.connection.remote_address();
         let mut receiver =
-            FrameReceiver::new(receiving, address, Class::Control, stream::OPENING_MAX);
-        let opening = match tokio::time::timeout(limit, receiver.receive()).await {
-            Ok(Ok(Some(frame))) => Opening::decode(&frame),
+            FrameReceiver::new(recv, address, Class::Control, stream::HEADER_BYTES_MAX);
+        let header = match tokio::time::timeout(limit, receiver.receive()).await {
+            Ok(Ok(Some(frame))) => StreamHeader::decode(&frame),
             Ok(Err(Error::Closed { .. })) | Err(_) => return,
             Ok(Ok(None) | Err(_)) => Err(Error::Malformed { what: "first frame of a stream" }),
         };
-        let opening = match opening {
-            Ok(opening) => opening,
+        let header = match header {
+            Ok(header) => header,
             Err(error) => {
-                self.connection.close(MALFORMED, close::shortened(&error.to_string()));
-                self.shared.notices.warn(address, Kind::Malformed, &error.to_string());
+                self.connection.close(MALFORMED, close::truncate(&error.to_string()));
+                self.shared.warnings.warn(address, Kind::Malformed, &error.to_string());
                 return;
             }
         };
-        let (sender, receiver) = opening.ends(&self.shared.config, stream, receiver, address);
+        let (sender, receiver) = header.into_halves(&self.shared.config, stream, receiver, address);
         let inbound = Inbound {
             remote: self.remote,
-            purpose: opening.purpose,
-            is_calls: opening.is_calls,
+            purpose: header.purpose,
+            is_calls: header.is_calls,
             sender,
             receiver,
         };

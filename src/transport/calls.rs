@@ -21,13 +21,13 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::frame::{FrameReceiver, FrameSender};
-use super::stream::Opening;
+use super::stream::StreamHeader;
 use super::{Error, Inbound, Peer, Purpose, Remote, Shared};
 
 /// The most bytes that a call adds to what it carries.
-pub(super) const HEADER: usize = 9;
-const GIVEN: u8 = 0;
-const DECLINED: u8 = 1;
+pub(super) const HEADER_LEN: usize = 9;
+const STATUS_OK: u8 = 0;
+const STATUS_DECLINED: u8 = 1;
 /// The most requests or answers written at once.
 const BATCH_MAX: usize = 256;
 
@@ -40,8 +40,8 @@ pub(super) struct Callers(Mutex<BTreeMap<Key, Arc<Caller>>>);
 #[cfg(test)]
 impl Callers {
     /// Tells how many calls wait for an answer.
-    pub(super) fn waiting(&self) -> usize {
-        self.0.lock().values().map(|caller| caller.state.lock().waiting.len()).sum()
+    pub(super) fn pending_count(&self) -> usize {
+        self.0.lock().values().map(|caller| caller.state.lock().pending.len()).sum()
     }
 }
 
@@ -50,23 +50,23 @@ impl Callers {
 struct Caller {
     outbox: mpsc::Sender<u64>,
     state: Mutex<State>,
-    calls: Semaphore,
-    bytes: Semaphore,
+    call_permits: Semaphore,
+    byte_permits: Semaphore,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    next: u64,
-    waiting: BTreeMap<u64, PendingCall>,
+    next_number: u64,
+    pending: BTreeMap<u64, PendingCall>,
     /// Why the stream is over, once it is. Invariant: then `waiting` is empty and stays so.
-    over: Option<Error>,
+    error: Option<Error>,
 }
 
 #[derive(Debug)]
 struct PendingCall {
     /// None once it is written.
     request: Option<Bytes>,
-    answer_tx: oneshot::Sender<Result<Bytes, Error>>,
+    reply_tx: oneshot::Sender<Result<Bytes, Error>>,
 }
 
 /// Calls `peer` and waits for its answer until `deadline` has passed.
@@ -83,20 +83,20 @@ pub(super) async fn call(
         return Err(Error::TooLarge { class: purpose.class, size, limit });
     }
     let caller = caller(shared, (*peer, purpose));
-    let most = permits(shared.config.outbox_max.as_u64());
-    let size = permits(request.len() as u64).min(most);
+    let max_permits = permits(shared.config.outbox_max.as_u64());
+    let size = permits(request.len() as u64).min(max_permits);
     let mut is_sent = false;
-    let answer = async {
-        let _call = caller.calls.acquire().await;
-        let _bytes = caller.bytes.acquire_many(size).await;
-        let (number, answer) = caller.register(request)?;
-        let _place = CallSlot { caller: &caller, number, is_sent: &mut is_sent };
+    let reply = async {
+        let _call = caller.call_permits.acquire().await;
+        let _bytes = caller.byte_permits.acquire_many(size).await;
+        let (number, reply) = caller.register(request)?;
+        let _slot = CallSlot { caller: &caller, number, is_sent: &mut is_sent };
         // The outbox is over only when `over` is set, which has answered already.
         let _queued = caller.outbox.send(number).await;
-        answer.await.unwrap_or_else(|_| Err(Error::closed("the caller's stream ended")))
+        reply.await.unwrap_or_else(|_| Err(Error::closed("the caller's stream ended")))
     };
-    match timeout(deadline, answer).await {
-        Ok(answer) => answer,
+    match timeout(deadline, reply).await {
+        Ok(reply) => reply,
         Err(_) => Err(Error::Deadline { waited: deadline, is_sent }),
     }
 }
@@ -114,8 +114,8 @@ struct CallSlot<'a> {
 
 impl Drop for CallSlot<'_> {
     fn drop(&mut self) {
-        let left = self.caller.state.lock().waiting.remove(&self.number);
-        *self.is_sent = left.is_none_or(|waiting| waiting.request.is_none());
+        let removed = self.caller.state.lock().pending.remove(&self.number);
+        *self.is_sent = removed.is_none_or(|pending| pending.request.is_none());
     }
 }
 
@@ -131,8 +131,8 @@ fn caller(shared: &Arc<Shared>, key: Key) -> Arc<Caller> {
     let caller = Arc::new(Caller {
         outbox,
         state: Mutex::new(State::default()),
-        calls: Semaphore::new(calls_max),
-        bytes: Semaphore::new(permits(config.outbox_max.as_u64()) as usize),
+        call_permits: Semaphore::new(calls_max),
+        byte_permits: Semaphore::new(permits(config.outbox_max.as_u64()) as usize),
     });
     callers.insert(key, Arc::clone(&caller));
     drop(callers);
@@ -142,8 +142,8 @@ fn caller(shared: &Arc<Shared>, key: Key) -> Arc<Caller> {
 
 /// Keeps one stream until it ends, then tells all who wait.
 async fn run(shared: Arc<Shared>, key: Key, caller: Arc<Caller>, inbox: mpsc::Receiver<u64>) {
-    let opening = Opening { purpose: key.1, is_calls: true };
-    let error = match shared.open(&key.0, opening).await {
+    let header = StreamHeader { purpose: key.1, is_calls: true };
+    let error = match shared.open(&key.0, header).await {
         Ok((sender, receiver, _)) => tokio::select! {
             biased;
             error = write(&caller, inbox, sender) => error,
@@ -153,7 +153,7 @@ async fn run(shared: Arc<Shared>, key: Key, caller: Arc<Caller>, inbox: mpsc::Re
     };
     // First out of the table, so that who comes now starts afresh; then tell who came before.
     shared.callers.0.lock().remove(&key);
-    caller.end(error);
+    caller.fail_all(error);
 }
 
 impl Caller {
@@ -161,44 +161,44 @@ impl Caller {
         &self,
         request: Bytes,
     ) -> Result<(u64, oneshot::Receiver<Result<Bytes, Error>>), Error> {
-        let (answer_tx, answer) = oneshot::channel();
+        let (reply_tx, reply) = oneshot::channel();
         let mut state = self.state.lock();
-        if let Some(error) = &state.over {
+        if let Some(error) = &state.error {
             return Err(unsent(error));
         }
-        let number = state.next;
-        state.next += 1;
-        state.waiting.insert(number, PendingCall { request: Some(request), answer_tx });
-        Ok((number, answer))
+        let number = state.next_number;
+        state.next_number += 1;
+        state.pending.insert(number, PendingCall { request: Some(request), reply_tx });
+        Ok((number, reply))
     }
 
     /// Takes the request out for writing; none when its caller has gone.
-    fn take(&self, number: u64) -> Option<Bytes> {
+    fn take_request(&self, number: u64) -> Option<Bytes> {
         let mut state = self.state.lock();
-        let request = state.waiting.get_mut(&number)?.request.take()?;
+        let request = state.pending.get_mut(&number)?.request.take()?;
         drop(state);
-        let mut frame = BytesMut::with_capacity(HEADER + request.len());
+        let mut frame = BytesMut::with_capacity(HEADER_LEN + request.len());
         frame.put_u64(number);
         frame.put_slice(&request);
         Some(frame.freeze())
     }
 
-    fn answer(&self, number: u64, answer: Result<Bytes, Error>) {
-        if let Some(waiting) = self.state.lock().waiting.remove(&number) {
+    fn answer(&self, number: u64, reply: Result<Bytes, Error>) {
+        if let Some(pending) = self.state.lock().pending.remove(&number) {
             // The caller may have gone this very moment.
-            let _gone = waiting.answer_tx.send(answer);
+            let _cancelled = pending.reply_tx.send(reply);
         }
     }
 
-    fn end(&self, error: Error) {
+    fn fail_all(&self, error: Error) {
         let mut state = self.state.lock();
-        let waiting = std::mem::take(&mut state.waiting);
-        state.over = Some(error.clone());
+        let pending = std::mem::take(&mut state.pending);
+        state.error = Some(error.clone());
         drop(state);
-        for waiting in waiting.into_values() {
-            let error = if waiting.request.is_some() { unsent(&error) } else { error.clone() };
+        for pending in pending.into_values() {
+            let error = if pending.request.is_some() { unsent(&error) } else { error.clone() };
             // The caller may have gone this very moment.
-            let _gone = waiting.answer_tx.send(Err(error));
+            let _cancelled = pending.reply_tx.send(Err(error));
         }
     }
 }
@@ -226,7 +226,7 @@ async fn write(caller: &Caller, mut inbox: mpsc::Receiver<u64>, mut sender: Fram
         if inbox.recv_many(&mut numbers, BATCH_MAX).await == 0 {
             return Error::closed("this node is stopping");
         }
-        frames.extend(numbers.drain(..).filter_map(|number| caller.take(number)));
+        frames.extend(numbers.drain(..).filter_map(|number| caller.take_request(number)));
         if let Err(error) = sender.send_all(&mut frames).await {
             return error;
         }
@@ -240,12 +240,12 @@ async fn read(caller: &Caller, mut receiver: FrameReceiver) -> Error {
             Ok(None) => return Error::closed("the peer ended the stream of answers"),
             Err(error) => return error,
         };
-        if frame.len() < HEADER {
+        if frame.len() < HEADER_LEN {
             return Error::Malformed { what: "answer" };
         }
         let number = frame.get_u64();
-        let answer = if frame.get_u8() == GIVEN { Ok(frame) } else { Err(Error::NoAnswer) };
-        caller.answer(number, answer);
+        let reply = if frame.get_u8() == STATUS_OK { Ok(frame) } else { Err(Error::NoAnswer) };
+        caller.answer(number, reply);
     }
 }
 
@@ -267,37 +267,37 @@ where
     F: Future<Output = Option<Bytes>> + Send + 'static,
 {
     let Inbound { remote, mut sender, mut receiver, .. } = inbound;
-    let limit = sender.limit().saturating_sub(HEADER);
+    let limit = sender.limit().saturating_sub(HEADER_LEN);
     let mut running = JoinSet::new();
-    let mut answers = Vec::new();
+    let mut replies = Vec::new();
     loop {
         tokio::select! {
             biased;
             Some(done) = running.join_next() => {
-                answers.push(done);
-                while answers.len() < BATCH_MAX && let Some(done) = running.try_join_next() {
-                    answers.push(done);
+                replies.push(done);
+                while replies.len() < BATCH_MAX && let Some(done) = running.try_join_next() {
+                    replies.push(done);
                 }
-                let mut frames = answers.drain(..).flatten().collect();
+                let mut frames = replies.drain(..).flatten().collect();
                 sender.send_all(&mut frames).await?;
             }
             frame = receiver.receive(), if running.len() < concurrency_max.max(1) => {
                 let Some(frame) = frame? else { break };
-                let places = concurrency_max.saturating_sub(running.len() + 1);
-                let more = receiver.receive_ready(places)?;
+                let free_slots = concurrency_max.saturating_sub(running.len() + 1);
+                let more = receiver.receive_ready(free_slots)?;
                 for mut frame in std::iter::once(frame).chain(more) {
                     if frame.len() < size_of::<u64>() {
                         return Err(Error::Malformed { what: "call" });
                     }
                     let number = frame.get_u64();
-                    running.spawn(answered(number, limit, handler(remote.clone(), frame)));
+                    running.spawn(run_handler(number, limit, handler(remote.clone(), frame)));
                 }
             }
         }
     }
     while let Some(done) = running.join_next().await {
-        if let Ok(answer) = done {
-            sender.send(answer).await?;
+        if let Ok(reply) = done {
+            sender.send(reply).await?;
         }
     }
     sender.finish();
@@ -305,19 +305,19 @@ where
 }
 
 /// Runs one handler and makes its answer's frame.
-async fn answered(
+async fn run_handler(
     number: u64,
     limit: usize,
-    handling: impl Future<Output = Option<Bytes>>,
+    handler: impl Future<Output = Option<Bytes>>,
 ) -> Bytes {
     // A panic declines; its message went to the panic hook.
-    let answer = AssertUnwindSafe(handling).catch_unwind().await.unwrap_or(None);
-    let answer = answer.filter(|bytes| bytes.len() <= limit);
-    let given = answer.as_ref().map_or(DECLINED, |_| GIVEN);
-    let bytes = answer.unwrap_or_default();
-    let mut frame = BytesMut::with_capacity(HEADER + bytes.len());
+    let reply = AssertUnwindSafe(handler).catch_unwind().await.unwrap_or(None);
+    let reply = reply.filter(|bytes| bytes.len() <= limit);
+    let status = reply.as_ref().map_or(STATUS_DECLINED, |_| STATUS_OK);
+    let bytes = reply.unwrap_or_default();
+    let mut frame = BytesMut::with_capacity(HEADER_LEN + bytes.len());
     frame.put_u64(number);
-    frame.put_u8(given);
+    frame.put_u8(status);
     frame.put_slice(&bytes);
     frame.freeze()
 }

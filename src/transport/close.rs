@@ -21,7 +21,7 @@ pub(super) const SUPERSEDED: VarInt = VarInt::from_u32(3);
 pub(super) const ABANDONED: VarInt = VarInt::from_u32(4);
 
 /// The one that closes it had stood still for so long that the other one has most likely given it up.
-pub(super) const STOOD_STILL: VarInt = VarInt::from_u32(5);
+pub(super) const STALLED: VarInt = VarInt::from_u32(5);
 /// The one that closes it has had no answer for too long.
 pub(super) const SILENT: VarInt = VarInt::from_u32(6);
 
@@ -32,22 +32,22 @@ pub(crate) const BUSY: &str = "it has too many handshakes under way";
 const REASON_MAX: usize = 500;
 
 /// Shortens and escapes words that came over the wire.
-pub(super) fn quoted(words: &[u8]) -> String {
-    let kept = words.get(..REASON_MAX).unwrap_or(words);
-    printable(&String::from_utf8_lossy(kept))
+pub(super) fn sanitize(bytes: &[u8]) -> String {
+    let truncated = bytes.get(..REASON_MAX).unwrap_or(bytes);
+    escape_controls(&String::from_utf8_lossy(truncated))
 }
 
 /// Escapes what could break a log line or steer a terminal.
-fn printable(words: &str) -> String {
-    let mut text = String::with_capacity(words.len());
-    for c in words.chars() {
+fn escape_controls(raw: &str) -> String {
+    let mut text = String::with_capacity(raw.len());
+    for c in raw.chars() {
         if c.is_control() { text.extend(c.escape_default()) } else { text.push(c) }
     }
     text
 }
 
 /// Shortens a reason so that it fits the closing packet.
-pub(super) fn shortened(reason: &str) -> &[u8] {
+pub(super) fn truncate(reason: &str) -> &[u8] {
     let mut end = reason.len().min(REASON_MAX);
     while !reason.is_char_boundary(end) {
         end -= 1;
@@ -61,38 +61,38 @@ fn is_alert(code: quinn::TransportErrorCode) -> bool {
 }
 
 /// Takes our verifier's own words (`verify.rs`, `Verdict`) out of the engine's wrapping.
-fn verdict(reason: &str) -> String {
-    let Some((_, words)) = reason.split_once("Verdict(\"") else {
+fn extract_verdict(reason: &str) -> String {
+    let Some((_, message)) = reason.split_once("Verdict(\"") else {
         return reason.to_owned();
     };
-    words.strip_suffix("\")))").unwrap_or(words).replace("\\\"", "\"").replace("\\\\", "\\")
+    message.strip_suffix("\")))").unwrap_or(message).replace("\\\"", "\"").replace("\\\\", "\\")
 }
 
 /// Reads why the connection to `address` ended.
-pub(super) fn of_connection(error: &ConnectionError, address: SocketAddr) -> Error {
+pub(super) fn connection_error(error: &ConnectionError, address: SocketAddr) -> Error {
     match error {
         ConnectionError::ApplicationClosed(close) if close.error_code == REFUSED => {
-            Error::Refused { address, reason: quoted(&close.reason) }
+            Error::Refused { address, reason: sanitize(&close.reason) }
         }
         ConnectionError::ApplicationClosed(close) => {
-            let words = quoted(&close.reason);
+            let reason = sanitize(&close.reason);
             Error::closed(match close.error_code {
-                GOODBYE => format!("{address} said goodbye: {words}"),
+                GOODBYE => format!("{address} said goodbye: {reason}"),
                 SUPERSEDED => format!("{address} has a newer connection"),
-                STOOD_STILL => format!("{address} had stood still"),
+                STALLED => format!("{address} had stood still"),
                 SILENT => format!("{address} has had no answer from this node"),
-                MALFORMED => format!("{address} could not read what this node sent: {words}"),
-                other => format!("{address} closed the connection with code {other}: {words}"),
+                MALFORMED => format!("{address} could not read what this node sent: {reason}"),
+                other => format!("{address} closed the connection with code {other}: {reason}"),
             })
         }
         ConnectionError::TransportError(e) if is_alert(e.code) => {
-            Error::Refused { address, reason: printable(&verdict(&e.reason)) }
+            Error::Refused { address, reason: escape_controls(&extract_verdict(&e.reason)) }
         }
         ConnectionError::ConnectionClosed(close) if is_alert(close.error_code) => Error::Refused {
             address,
             reason: format!(
                 "the other side refused this node: {}",
-                verdict(&quoted(&close.reason))
+                extract_verdict(&sanitize(&close.reason))
             ),
         },
         ConnectionError::ConnectionClosed(close)
@@ -115,8 +115,8 @@ pub(super) fn of_connection(error: &ConnectionError, address: SocketAddr) -> Err
 }
 
 /// Reads why a dial failed: as [`of_connection`], but what was never up cannot have closed.
-pub(super) fn of_dial(error: &ConnectionError, address: SocketAddr) -> Error {
-    let error = of_connection(error, address);
+pub(super) fn dial_error(error: &ConnectionError, address: SocketAddr) -> Error {
+    let error = connection_error(error, address);
     if let Error::Closed { reason } = error {
         return Error::Unreachable { address, reason };
     }
@@ -124,9 +124,9 @@ pub(super) fn of_dial(error: &ConnectionError, address: SocketAddr) -> Error {
 }
 
 /// Reads why no more can be read from a stream.
-pub(super) fn of_read(error: &ReadError, address: SocketAddr) -> Error {
+pub(super) fn read_error(error: &ReadError, address: SocketAddr) -> Error {
     match error {
-        ReadError::ConnectionLost(e) => of_connection(e, address),
+        ReadError::ConnectionLost(e) => connection_error(e, address),
         ReadError::Reset(_)
         | ReadError::ClosedStream
         | ReadError::IllegalOrderedRead
@@ -135,9 +135,9 @@ pub(super) fn of_read(error: &ReadError, address: SocketAddr) -> Error {
 }
 
 /// Reads why no more can be written to a stream.
-pub(super) fn of_write(error: &WriteError, address: SocketAddr) -> Error {
+pub(super) fn write_error(error: &WriteError, address: SocketAddr) -> Error {
     match error {
-        WriteError::ConnectionLost(e) => of_connection(e, address),
+        WriteError::ConnectionLost(e) => connection_error(e, address),
         WriteError::Stopped(_) | WriteError::ClosedStream | WriteError::ZeroRttRejected => {
             Error::closed(format!("{address}: {error}"))
         }
@@ -149,11 +149,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_verifiers_own_words_are_told() {
+    fn verdict_is_extracted_from_rustls_error() {
         let wrapped = "invalid peer certificate: Other(OtherError(Verdict(\"another secret\")))";
-        assert_eq!(verdict(wrapped), "another secret");
+        assert_eq!(extract_verdict(wrapped), "another secret");
         assert_eq!(
-            verdict("invalid peer certificate: Expired"),
+            extract_verdict("invalid peer certificate: Expired"),
             "invalid peer certificate: Expired"
         );
     }

@@ -119,16 +119,16 @@ impl Config {
             ("send_window", self.send_window, ByteSize::kib(16)),
             ("datagram_buffer", self.datagram_buffer, ByteSize::kib(16)),
         ];
-        if let Some((key, count, least)) = counts.iter().find(|(_, count, least)| count < least) {
-            return Err(Error::fatal(format!("{key} of {count} is below the minimum, {least}")));
+        if let Some((key, count, min)) = counts.iter().find(|(_, count, min)| count < min) {
+            return Err(Error::fatal(format!("{key} of {count} is below the minimum, {min}")));
         }
-        if let Some((key, size, least)) = sizes.iter().find(|(_, size, least)| size < least) {
-            return Err(Error::fatal(format!("{key} of {size} is below the minimum, {least}")));
+        if let Some((key, size, min)) = sizes.iter().find(|(_, size, min)| size < min) {
+            return Err(Error::fatal(format!("{key} of {size} is below the minimum, {min}")));
         }
-        let most = ByteSize::gib(1);
+        let max = ByteSize::gib(1);
         let frames = Class::ALL.map(|class| (class, self.frame_max.configured(class)));
-        if let Some((class, size)) = frames.iter().find(|(_, size)| *size > most) {
-            return Err(Error::fatal(format!("frame_max.{class} of {size} exceeds {most}")));
+        if let Some((class, size)) = frames.iter().find(|(_, size)| *size > max) {
+            return Err(Error::fatal(format!("frame_max.{class} of {size} exceeds {max}")));
         }
         Ok(())
     }

@@ -83,13 +83,13 @@ impl Secret {
         let text = text.trim();
         let quoted = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
         let digits = quoted('"').or_else(|| quoted('\'')).unwrap_or(text).trim().as_bytes();
-        let wrong = || {
+        let not_hex = || {
             Error::fatal(
                 "secret is not an even number of hexadecimal digits; `quorate keygen` makes one",
             )
         };
         if !digits.len().is_multiple_of(2) {
-            return Err(wrong());
+            return Err(not_hex());
         }
         let digit = |b: &u8| char::from(*b).to_digit(16).and_then(|d| u8::try_from(d).ok());
         let byte = |pair: &[u8]| match pair {
@@ -97,7 +97,7 @@ impl Secret {
             _ => None,
         };
         let bytes: Option<Vec<u8>> = digits.chunks(2).map(byte).collect();
-        Self::from_bytes(&bytes.ok_or_else(wrong)?)
+        Self::from_bytes(&bytes.ok_or_else(not_hex)?)
     }
 
     /// Returns this secret with another one that is accepted too.
@@ -126,7 +126,7 @@ impl Secret {
     /// When the file cannot be read or holds no secret; the text names the file.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let in_file =
-            |what: String| Error::fatal(format!("secret file {}: {what}", path.display()));
+            |reason: String| Error::fatal(format!("secret file {}: {reason}", path.display()));
         let size = std::fs::metadata(path).map_err(|e| in_file(e.to_string()))?.len();
         // Two digits for each byte, of two bytes each in UTF-16, and space for blanks.
         if size > 8 * Self::LENGTH_MAX as u64 {
@@ -176,8 +176,8 @@ mod tests {
         assert!(text.contains("31 bytes") && text.contains("32 bytes"), "{text}");
         let text = Secret::from_bytes(&[1; 1_025]).unwrap_err().to_string();
         assert!(text.contains("1025 bytes") && text.contains("1024 bytes"), "{text}");
-        for wrong in ["", "a", "correct horse battery staple!!!!", "é", &"0g".repeat(32)] {
-            assert!(Secret::from_text(wrong).is_err(), "{wrong}");
+        for invalid in ["", "a", "correct horse battery staple!!!!", "é", &"0g".repeat(32)] {
+            assert!(Secret::from_text(invalid).is_err(), "{invalid}");
         }
     }
 

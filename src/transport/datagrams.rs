@@ -43,8 +43,8 @@ impl Datagrams {
     ///
     /// # Cancel safety
     /// Safe: datagrams are taken only when they are given.
-    pub async fn receive(&mut self, datagrams: &mut Vec<Datagram>, most: usize) -> usize {
-        self.0.recv_many(datagrams, most).await
+    pub async fn receive(&mut self, datagrams: &mut Vec<Datagram>, limit: usize) -> usize {
+        self.0.recv_many(datagrams, limit).await
     }
 }
 
@@ -67,7 +67,7 @@ pub struct DatagramReport {
 
 /// The counts, and the inbox.
 #[derive(Debug)]
-pub(super) struct Mail {
+pub(super) struct DatagramState {
     sent: AtomicU64,
     displaced: AtomicU64,
     held_back: AtomicU64,
@@ -78,7 +78,7 @@ pub(super) struct Mail {
     inbox: parking_lot::Mutex<Option<Datagrams>>,
 }
 
-impl Default for Mail {
+impl Default for DatagramState {
     fn default() -> Self {
         let (inbox_tx, inbox) = mpsc::channel(INBOX_MAX);
         Self {
@@ -94,7 +94,7 @@ impl Default for Mail {
     }
 }
 
-impl Mail {
+impl DatagramState {
     /// Gives the inbox; taken a second time, nothing comes out of it.
     pub(super) fn take_inbox(&self) -> Datagrams {
         self.inbox.lock().take().unwrap_or_else(|| Datagrams(mpsc::channel(1).1))
@@ -113,7 +113,7 @@ impl Mail {
     }
 
     /// Takes in what a peer has sent.
-    pub(super) fn take(&self, remote: &Arc<Remote>, datagram: &[u8]) {
+    pub(super) fn receive(&self, remote: &Arc<Remote>, datagram: &[u8]) {
         count(&self.received);
         let decoded = datagram.split_last().and_then(|(class, body)| Some((decode(*class)?, body)));
         let Some((class, body)) = decoded else {
@@ -154,23 +154,23 @@ pub(super) fn send(
         let (size, limit) = (body.len() as u64, DATAGRAM_MAX as u64);
         return Err(Error::TooLarge { class, size, limit });
     }
-    let Some(link) = shared.links.to(peer) else {
+    let Some(link) = shared.links.get(peer) else {
         return Err(Error::NotSent { reason: format!("no link to {} is up", peer.address) });
     };
     body.put_u8(encode(class));
     let space = link.connection.datagram_send_buffer_space();
-    if !link.pace.lock().admits(Instant::now(), space >= link.datagram_space) {
-        count(&shared.mail.held_back);
+    if !link.pacer.lock().admits(Instant::now(), space >= link.datagram_capacity) {
+        count(&shared.datagrams.held_back);
         return Err(Error::NotSent {
             reason: "the link is left to streams for a while".to_owned(),
         });
     }
     if space < body.len() {
-        count(&shared.mail.displaced);
+        count(&shared.datagrams.displaced);
     }
     let sent = link.connection.send_datagram(body.freeze());
     sent.map_err(|error| Error::NotSent { reason: error.to_string() })?;
-    count(&shared.mail.sent);
+    count(&shared.datagrams.sent);
     Ok(())
 }
 

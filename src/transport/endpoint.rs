@@ -20,14 +20,14 @@ use tokio::time::Instant;
 
 use super::tls::{Tls, derive};
 use super::{Config, Error, Parts, liveness};
-use crate::time::{Moment, on_own_clock};
+use crate::time::{Moment, monotonic_moment};
 
 /// The largest packet between processes of one machine. quinn sends ten in one system call, which takes less than 64 KiB.
 const LOOPBACK_PACKET_MAX: u16 = 6_400;
 
 /// The round trip that a dial assumes. It repeats its first packet after 0.3, 0.9 and 2.1 s, so that a node which has just started hears
 /// of those who call on it before it founds a cluster.
-const FIRST_ROUND_TRIP: Duration = Duration::from_millis(100);
+const INITIAL_RTT: Duration = Duration::from_millis(100);
 
 /// Where datagrams come from and go to.
 pub enum Socket {
@@ -60,14 +60,14 @@ impl fmt::Debug for Socket {
 
 /// What new connections begin with, dialled or not.
 #[derive(Clone, Debug)]
-pub(super) struct Handshakes {
+pub(super) struct QuicConfigs {
     pub(super) server: ServerConfig,
     pub(super) client: ClientConfig,
 }
 
-impl Handshakes {
+impl QuicConfigs {
     /// The same with other certificates.
-    pub(super) fn renewed(
+    pub(super) fn with_tls(
         &self,
         server: rustls::ServerConfig,
         client: rustls::ClientConfig,
@@ -85,7 +85,7 @@ pub(super) fn build(
     tls: Tls,
     parts: Parts,
     advertise: Option<SocketAddr>,
-) -> Result<(Endpoint, SocketAddr, Handshakes), Error> {
+) -> Result<(Endpoint, SocketAddr, QuicConfigs), Error> {
     let local = match &parts.socket {
         Socket::Real(socket) => socket.local_addr(),
         Socket::Simulated(socket) => socket.local_addr(),
@@ -104,8 +104,8 @@ pub(super) fn build(
     endpoint_config.rng_seed(Some(keys.rng_seed));
     let mut transport = transport_config(config)?;
     if advertised.ip().is_loopback() && matches!(parts.socket, Socket::Real(_)) {
-        let allowed = endpoint_config.max_udp_payload_size(LOOPBACK_PACKET_MAX);
-        allowed.map_err(|e| Error::fatal(format!("unusable size of packets: {e}")))?;
+        let result = endpoint_config.max_udp_payload_size(LOOPBACK_PACKET_MAX);
+        result.map_err(|e| Error::fatal(format!("unusable size of packets: {e}")))?;
         let mut discovery = quinn::MtuDiscoveryConfig::default();
         discovery.upper_bound(LOOPBACK_PACKET_MAX);
         // The search for that size would be a large part of what a connection costs.
@@ -114,11 +114,11 @@ pub(super) fn build(
     let transport = Arc::new(transport);
     let client = client_config(tls.client, Arc::clone(&transport))?;
     let server = server_config(config, tls.server, keys.tokens, transport)?;
-    let handshakes = Handshakes { server: server.clone(), client };
+    let configs = QuicConfigs { server: server.clone(), client };
     let socket = match parts.socket {
         Socket::Real(socket) => {
             size_buffers(&socket, config.socket_buffer);
-            watched(socket)
+            register_socket(socket)
         }
         Socket::Simulated(socket) => Ok(socket),
     };
@@ -128,13 +128,13 @@ pub(super) fn build(
     });
     let endpoint =
         endpoint.map_err(|e| Error::fatal_io(format!("cannot use the socket {local}"), e))?;
-    Ok((endpoint, advertised, handshakes))
+    Ok((endpoint, advertised, configs))
 }
 
 /// Has the runtime watch a real socket.
-fn watched(socket: UdpSocket) -> std::io::Result<Arc<dyn AsyncUdpSocket>> {
+fn register_socket(socket: UdpSocket) -> std::io::Result<Arc<dyn AsyncUdpSocket>> {
     #[cfg(target_os = "linux")]
-    return Ok(Arc::new(super::socket::QuietSocket::new(socket)?));
+    return Ok(Arc::new(super::socket::ReadPolledSocket::new(socket)?));
     #[cfg(not(target_os = "linux"))]
     quinn::Runtime::wrap_udp_socket(&TokioRuntime, socket)
 }
@@ -152,9 +152,9 @@ struct Keys {
 
 impl Keys {
     fn derive(material: &[u8], advertised: SocketAddr, rng_seed: &[u8; 32]) -> Self {
-        let place = advertised.to_string();
-        let reset = derive(material, "quorate reset v1", place.as_bytes());
-        let ids = derive(material, "quorate connection ids v1", place.as_bytes());
+        let address = advertised.to_string();
+        let reset = derive(material, "quorate reset v1", address.as_bytes());
+        let ids = derive(material, "quorate connection ids v1", address.as_bytes());
         let [a, b, c, d, e, f, g, h, ..] = ids;
         let tokens = derive(rng_seed, "quorate tokens v1", material);
         Self {
@@ -167,19 +167,19 @@ impl Keys {
 }
 
 fn window(key: &str, size: ByteSize) -> Result<VarInt, Error> {
-    let most = VarInt::MAX.into_inner();
+    let max = VarInt::MAX.into_inner();
     VarInt::from_u64(size.as_u64())
-        .map_err(|_| Error::fatal(format!("{key} of {} bytes exceeds {most}", size.as_u64())))
+        .map_err(|_| Error::fatal(format!("{key} of {} bytes exceeds {max}", size.as_u64())))
 }
 
 fn transport_config(config: &Config) -> Result<TransportConfig, Error> {
-    let (keep_alive, idle) = liveness::quic_times(config);
+    let (keep_alive, idle) = liveness::quic_timeouts(config);
     let idle = IdleTimeout::try_from(idle)
         .map_err(|e| Error::fatal(format!("idle_timeout of {:?}: {e}", config.idle_timeout)))?;
     let buffer = usize::try_from(config.datagram_buffer.as_u64()).unwrap_or(usize::MAX);
     let mut transport = TransportConfig::default();
     transport
-        .initial_rtt(FIRST_ROUND_TRIP)
+        .initial_rtt(INITIAL_RTT)
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(keep_alive))
         .max_concurrent_bidi_streams(VarInt::from_u32(config.streams_max))
@@ -194,11 +194,11 @@ fn transport_config(config: &Config) -> Result<TransportConfig, Error> {
 
 /// The time of tokens for address validation (RFC 9000, section 8.1). None outlives the process that gave it, so the time
 /// since its start will do. That clock cannot be set.
-struct SinceStart(Instant);
+struct UptimeClock(Instant);
 
-impl TimeSource for SinceStart {
+impl TimeSource for UptimeClock {
     fn now(&self) -> Moment {
-        on_own_clock(self.0.elapsed())
+        monotonic_moment(self.0.elapsed())
     }
 }
 
@@ -219,7 +219,7 @@ fn server_config(
     server
         .transport_config(transport)
         .validation_token_config(validation)
-        .time_source(Arc::new(SinceStart(Instant::now())))
+        .time_source(Arc::new(UptimeClock(Instant::now())))
         .migration(false)
         .max_incoming(config.handshakes_max.saturating_mul(4).max(16))
         .incoming_buffer_size(64 * 1024)
@@ -243,10 +243,10 @@ fn client_config(
 fn size_buffers(socket: &UdpSocket, wanted: ByteSize) {
     let size = usize::try_from(wanted.as_u64()).unwrap_or(usize::MAX);
     let reference = socket2::SockRef::from(socket);
-    let asked =
+    let result =
         reference.set_recv_buffer_size(size).and_then(|()| reference.set_send_buffer_size(size));
     let given = buffer_size(&reference);
-    if asked.is_err() || given < size {
+    if result.is_err() || given < size {
         tracing::warn!(
             wanted = size,
             given,
@@ -257,8 +257,9 @@ fn size_buffers(socket: &UdpSocket, wanted: ByteSize) {
 
 /// Gives the smaller of a socket's two buffers. Linux gives itself as much again for its bookkeeping, and tells the sum (socket(7)).
 fn buffer_size(socket: &socket2::SockRef<'_>) -> usize {
-    let told = socket.recv_buffer_size().unwrap_or(0).min(socket.send_buffer_size().unwrap_or(0));
-    if cfg!(any(target_os = "linux", target_os = "android")) { told / 2 } else { told }
+    let reported =
+        socket.recv_buffer_size().unwrap_or(0).min(socket.send_buffer_size().unwrap_or(0));
+    if cfg!(any(target_os = "linux", target_os = "android")) { reported / 2 } else { reported }
 }
 
 #[cfg(test)]

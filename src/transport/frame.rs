@@ -18,11 +18,11 @@ use tokio::time::timeout;
 use super::close::{self, ABANDONED, MALFORMED};
 use super::{Class, Error};
 
-const PREFIX: usize = 4;
+const PREFIX_LEN: usize = 4;
 /// Frames below this are copied together; larger ones are handed over as they are.
 const COPY_MAX: usize = 2 * 1024;
 /// Pieces taken from the connection in one go.
-const PIECES: usize = 32;
+const READ_CHUNKS_MAX: usize = 32;
 
 /// The sending end of a stream. Dropped without [`FrameSender::finish`], it tells the peer that the stream broke.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub struct FrameSender {
     class: Class,
     limit: usize,
     /// True while a write is under way, and for ever when one was cancelled or failed midway.
-    is_torn: bool,
+    is_poisoned: bool,
     is_finished: bool,
 }
 
@@ -43,7 +43,7 @@ impl FrameSender {
         class: Class,
         limit: usize,
     ) -> Self {
-        Self { stream, address, class, limit, is_torn: false, is_finished: false }
+        Self { stream, address, class, limit, is_poisoned: false, is_finished: false }
     }
 
     /// Sends one frame. Returns when it is in this node's send buffer, which says nothing about the peer.
@@ -79,17 +79,17 @@ impl FrameSender {
     pub async fn send_moving(
         &mut self,
         frames: &mut Vec<Bytes>,
-        still_max: Duration,
+        stall_timeout: Duration,
     ) -> Result<(), Error> {
-        self.write(frames, Some(still_max)).await
+        self.write(frames, Some(stall_timeout)).await
     }
 
     async fn write(
         &mut self,
         frames: &mut Vec<Bytes>,
-        still_max: Option<Duration>,
+        stall_timeout: Option<Duration>,
     ) -> Result<(), Error> {
-        if self.is_torn || self.is_finished {
+        if self.is_poisoned || self.is_finished {
             return Err(Error::closed("the stream ended in an earlier send"));
         }
         let too_large = frames.iter().find(|frame| frame.len() > self.limit);
@@ -97,27 +97,27 @@ impl FrameSender {
             let (size, limit) = (frame.len() as u64, self.limit as u64);
             return Err(Error::TooLarge { class: self.class, size, limit });
         }
-        let mut chunks = gathered(frames);
-        self.is_torn = true;
-        let mut left = &mut chunks[..];
-        while !left.is_empty() {
-            let writing = self.stream.write_chunks(left);
-            let written = match still_max {
-                Some(still_max) => timeout(still_max, writing).await.map_err(|_| {
-                    Error::closed(format!("{} took nothing for {still_max:?}", self.address))
+        let mut chunks = encode_frames(frames);
+        self.is_poisoned = true;
+        let mut remaining = &mut chunks[..];
+        while !remaining.is_empty() {
+            let write = self.stream.write_chunks(remaining);
+            let written = match stall_timeout {
+                Some(stall_timeout) => timeout(stall_timeout, write).await.map_err(|_| {
+                    Error::closed(format!("{} took nothing for {stall_timeout:?}", self.address))
                 })?,
-                None => writing.await,
+                None => write.await,
             };
-            let written = written.map_err(|e| close::of_write(&e, self.address))?;
-            left = &mut left[written.chunks..];
+            let written = written.map_err(|e| close::write_error(&e, self.address))?;
+            remaining = &mut remaining[written.chunks..];
         }
-        self.is_torn = false;
+        self.is_poisoned = false;
         Ok(())
     }
 
     /// Ends the stream cleanly: the peer receives every frame and then the end.
     pub fn finish(&mut self) {
-        if !self.is_torn && !self.is_finished {
+        if !self.is_poisoned && !self.is_finished {
             self.is_finished = true;
             // A stream that is closed already has nothing left to end.
             let _closed = self.stream.finish();
@@ -147,10 +147,10 @@ impl Drop for FrameSender {
 }
 
 /// Drains `frames` into chunks with their lengths in front; small ones share a chunk.
-fn gathered(frames: &mut Vec<Bytes>) -> Vec<Bytes> {
-    let small: usize = frames.iter().map(|f| f.len().min(COPY_MAX) + PREFIX).sum();
+fn encode_frames(frames: &mut Vec<Bytes>) -> Vec<Bytes> {
+    let capacity: usize = frames.iter().map(|f| f.len().min(COPY_MAX) + PREFIX_LEN).sum();
     let mut chunks = Vec::with_capacity(1);
-    let mut pending = BytesMut::with_capacity(small);
+    let mut pending = BytesMut::with_capacity(capacity);
     for frame in frames.drain(..) {
         let length = u32::try_from(frame.len()).expect("the limit of a class is below 1 GiB");
         pending.extend_from_slice(&length.to_be_bytes());
@@ -175,7 +175,7 @@ pub struct FrameReceiver {
     class: Class,
     limit: usize,
     buffer: BytesMut,
-    is_over: bool,
+    is_ended: bool,
 }
 
 impl FrameReceiver {
@@ -185,7 +185,7 @@ impl FrameReceiver {
         class: Class,
         limit: usize,
     ) -> Self {
-        Self { stream, address, class, limit, buffer: BytesMut::new(), is_over: false }
+        Self { stream, address, class, limit, buffer: BytesMut::new(), is_ended: false }
     }
 
     /// Sets the class, once the first frame has told it.
@@ -204,20 +204,20 @@ impl FrameReceiver {
     /// Safe: what has arrived stays for the next call.
     pub async fn receive(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
-            if let Some(frame) = self.buffered()? {
+            if let Some(frame) = self.pop_frame()? {
                 return Ok(Some(frame));
             }
-            if self.is_over {
-                return self.end();
+            if self.is_ended {
+                return self.end_of_stream();
             }
-            let mut pieces = [const { Bytes::new() }; PIECES];
-            match self.stream.read_chunks(&mut pieces).await {
+            let mut chunks = [const { Bytes::new() }; READ_CHUNKS_MAX];
+            match self.stream.read_chunks(&mut chunks).await {
                 Ok(Some(count)) => {
-                    self.buffer.reserve(pieces.iter().take(count).map(Bytes::len).sum());
-                    pieces.iter().take(count).for_each(|piece| self.buffer.put_slice(piece));
+                    self.buffer.reserve(chunks.iter().take(count).map(Bytes::len).sum());
+                    chunks.iter().take(count).for_each(|chunk| self.buffer.put_slice(chunk));
                 }
-                Ok(None) => self.is_over = true,
-                Err(e) => return Err(close::of_read(&e, self.address)),
+                Ok(None) => self.is_ended = true,
+                Err(e) => return Err(close::read_error(&e, self.address)),
             }
         }
     }
@@ -229,7 +229,7 @@ impl FrameReceiver {
     pub fn receive_ready(&mut self, max: usize) -> Result<Vec<Bytes>, Error> {
         let mut frames = Vec::new();
         while frames.len() < max {
-            match self.buffered()? {
+            match self.pop_frame()? {
                 Some(frame) => frames.push(frame),
                 None => break,
             }
@@ -246,11 +246,12 @@ impl FrameReceiver {
     /// How many bytes the frame that is not there whole yet will have; 0 while that is not known.
     #[must_use]
     pub fn awaited(&self) -> usize {
-        let length = self.buffer.first_chunk::<PREFIX>().map(|prefix| u32::from_be_bytes(*prefix));
+        let length =
+            self.buffer.first_chunk::<PREFIX_LEN>().map(|prefix| u32::from_be_bytes(*prefix));
         length.map_or(0, |length| usize::try_from(length).unwrap_or(usize::MAX))
     }
 
-    fn end(&self) -> Result<Option<Bytes>, Error> {
+    fn end_of_stream(&self) -> Result<Option<Bytes>, Error> {
         if self.buffer.is_empty() {
             return Ok(None);
         }
@@ -258,21 +259,21 @@ impl FrameReceiver {
     }
 
     /// Takes the frame that the buffer begins with, if it is there whole.
-    fn buffered(&mut self) -> Result<Option<Bytes>, Error> {
-        let Some(prefix) = self.buffer.first_chunk::<PREFIX>() else { return Ok(None) };
+    fn pop_frame(&mut self) -> Result<Option<Bytes>, Error> {
+        let Some(prefix) = self.buffer.first_chunk::<PREFIX_LEN>() else { return Ok(None) };
         let length = u32::from_be_bytes(*prefix);
         let size = usize::try_from(length).unwrap_or(usize::MAX);
         if size > self.limit {
             // A stream that is closed already needs no stop.
             let _closed = self.stream.stop(MALFORMED);
-            self.is_over = true;
+            self.is_ended = true;
             let (size, limit) = (u64::from(length), self.limit as u64);
             return Err(Error::TooLarge { class: self.class, size, limit });
         }
-        if self.buffer.len() - PREFIX < size {
+        if self.buffer.len() - PREFIX_LEN < size {
             return Ok(None);
         }
-        self.buffer.advance(PREFIX);
+        self.buffer.advance(PREFIX_LEN);
         Ok(Some(self.buffer.split_to(size).freeze()))
     }
 }

@@ -19,18 +19,18 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::close::{self, REFUSED, STOOD_STILL, SUPERSEDED};
+use super::close::{self, REFUSED, STALLED, SUPERSEDED};
 use super::frame::{FrameReceiver, FrameSender};
-use super::liveness::{Dialler, quic_times};
+use super::liveness::{Dialler, quic_timeouts};
 use super::notice::Kind;
-use super::pace::Pace;
-use super::{Class, Config, Error, Peer, Remote, Shared, Terms, hello};
+use super::pace::Pacer;
+use super::{Capabilities, Class, Config, Error, Peer, Remote, Shared, hello};
 use crate::ids::NodeId;
 
 /// Above this many addresses, entries of ended connections are swept out before another is added.
-const SWEEP_ABOVE: usize = 64;
+const SWEEP_THRESHOLD: usize = 64;
 /// For how long a dial keeps others waiting. Its peer may be dead.
-const TURN_MAX: Duration = Duration::from_millis(500);
+const DIAL_PERMIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How many dials to new peers may be under way for streams of messages. A large fleet that starts at once has this many handshakes
 /// for each node, and must finish them within `handshake_timeout`.
@@ -46,51 +46,56 @@ pub(super) struct Link {
     /// The version of the protocol that both sides speak.
     pub(super) version: u16,
     /// What the peer told when it answered the hello.
-    terms: Terms,
+    capabilities: Capabilities,
     /// Whether datagrams may be sent now.
-    pub(super) pace: Mutex<Pace>,
+    pub(super) pacer: Mutex<Pacer>,
     /// How many bytes of datagrams may wait when none does.
-    pub(super) datagram_space: usize,
+    pub(super) datagram_capacity: usize,
 }
 
 /// What a dial has found at an address.
 #[derive(Clone, Debug)]
-pub(crate) struct Reached {
+pub(crate) struct LinkInfo {
     pub(crate) remote: Remote,
-    pub(crate) terms: Terms,
+    pub(crate) capabilities: Capabilities,
     pub(crate) round_trip: Duration,
     /// The largest packet that is known to arrive, in bytes.
     pub(crate) packet_max: u16,
 }
 
 impl Link {
-    pub(super) fn reached(&self) -> Reached {
+    pub(super) fn info(&self) -> LinkInfo {
         let (round_trip, packet_max) =
             (self.connection.min_rtt(), self.connection.stats().path.current_mtu);
-        Reached { remote: self.remote.clone(), terms: self.terms.clone(), round_trip, packet_max }
+        LinkInfo {
+            remote: self.remote.clone(),
+            capabilities: self.capabilities.clone(),
+            round_trip,
+            packet_max,
+        }
     }
 
     fn is_up(&self) -> bool {
         self.connection.close_reason().is_none()
     }
 
-    fn suits(&self, peer: &Peer) -> bool {
+    fn matches(&self, peer: &Peer) -> bool {
         peer.id.is_none_or(|id| id == self.remote.id)
     }
 }
 
-type Outcome = Option<Result<Arc<Link>, Error>>;
+type DialOutcome = Option<Result<Arc<Link>, Error>>;
 
 /// What there is at one address.
 #[derive(Debug, Default)]
 struct AddressState {
     link: Option<Arc<Link>>,
     /// The dials under way, by the node that was asked for; none means any node at the address.
-    dials: BTreeMap<Option<NodeId>, watch::Receiver<Outcome>>,
+    dials: BTreeMap<Option<NodeId>, watch::Receiver<DialOutcome>>,
 }
 
 impl AddressState {
-    fn up(&self) -> Option<&Arc<Link>> {
+    fn open_link(&self) -> Option<&Arc<Link>> {
         self.link.as_ref().filter(|link| link.is_up())
     }
 }
@@ -101,38 +106,44 @@ pub(super) struct Links(Mutex<BTreeMap<SocketAddr, AddressState>>);
 
 impl Links {
     /// Gives the links that are up.
-    pub(super) fn up(&self) -> Vec<Arc<Link>> {
-        self.0.lock().values().filter_map(AddressState::up).cloned().collect()
+    pub(super) fn open_links(&self) -> Vec<Arc<Link>> {
+        self.0.lock().values().filter_map(AddressState::open_link).cloned().collect()
     }
 
     /// Ends every link, so that the next one asked for is dialled; tells how many were up.
-    pub(super) fn end_all(&self) -> usize {
-        let up = self.up();
-        up.iter().for_each(|link| link.connection.close(STOOD_STILL, b""));
-        up.len()
+    pub(super) fn close_all(&self) -> usize {
+        let links = self.open_links();
+        links.iter().for_each(|link| link.connection.close(STALLED, b""));
+        links.len()
     }
 
     /// Ends the links whose peers do not fit the new terms of this node.
-    pub(super) fn end_conflicting(&self, name: &str, terms: &Terms) {
-        for link in self.up() {
-            if let Some(reason) = Terms::conflict((name, terms), (&link.remote.name, &link.terms)) {
-                link.connection.close(REFUSED, close::shortened(&reason));
+    pub(super) fn close_conflicting(&self, name: &str, caps: &Capabilities) {
+        for link in self.open_links() {
+            if let Some(reason) =
+                Capabilities::conflict((name, caps), (&link.remote.name, &link.capabilities))
+            {
+                link.connection.close(REFUSED, close::truncate(&reason));
             }
         }
     }
 
     /// Stores the outcome of a dial. Gives the link to use.
-    fn note(&self, peer: &Peer, result: Result<Arc<Link>, Error>) -> Result<Arc<Link>, Error> {
-        let mut places = self.0.lock();
-        let place = places.entry(peer.address).or_default();
-        place.dials.remove(&peer.id);
-        result.map(|link| match place.up() {
+    fn finish_dial(
+        &self,
+        peer: &Peer,
+        result: Result<Arc<Link>, Error>,
+    ) -> Result<Arc<Link>, Error> {
+        let mut table = self.0.lock();
+        let entry = table.entry(peer.address).or_default();
+        entry.dials.remove(&peer.id);
+        result.map(|link| match entry.open_link() {
             // Two dials have met the same node: one connection is enough.
-            Some(known) if known.remote.id == link.remote.id => {
+            Some(existing) if existing.remote.id == link.remote.id => {
                 link.connection.close(SUPERSEDED, b"another dial was quicker");
-                Arc::clone(known)
+                Arc::clone(existing)
             }
-            Some(_) | None => Arc::clone(place.link.insert(link)),
+            Some(_) | None => Arc::clone(entry.link.insert(link)),
         })
     }
 
@@ -142,9 +153,9 @@ impl Links {
     }
 
     /// Gives the link to a peer, if it is up.
-    pub(super) fn to(&self, peer: &Peer) -> Option<Arc<Link>> {
-        let places = self.0.lock();
-        places.get(&peer.address)?.up().filter(|link| link.suits(peer)).cloned()
+    pub(super) fn get(&self, peer: &Peer) -> Option<Arc<Link>> {
+        let table = self.0.lock();
+        table.get(&peer.address)?.open_link().filter(|link| link.matches(peer)).cloned()
     }
 }
 
@@ -159,7 +170,7 @@ pub(super) async fn link(shared: &Arc<Shared>, peer: &Peer) -> Result<Arc<Link>,
         Err(_) => None,
     };
     let link = result.unwrap_or_else(|| Err(Error::closed("this node is stopping")))?;
-    if link.suits(peer) {
+    if link.matches(peer) {
         return Ok(link);
     }
     // Another caller asked for any node at the address, while this one asks for a certain node.
@@ -168,18 +179,18 @@ pub(super) async fn link(shared: &Arc<Shared>, peer: &Peer) -> Result<Arc<Link>,
 }
 
 /// The same, but only a few new addresses are dialled at once: two, while this process is short of processor time.
-pub(super) async fn link_in_turn(shared: &Arc<Shared>, peer: &Peer) -> Result<Arc<Link>, Error> {
+pub(super) async fn link_throttled(shared: &Arc<Shared>, peer: &Peer) -> Result<Arc<Link>, Error> {
     if shared.links.is_new(peer.address) {
-        let next = shared.next_dial.lock().await;
+        let guard = shared.next_dial.lock().await;
         // More handshakes at once would end no sooner, and would delay heartbeats.
-        let share = if shared.is_starved.load(Ordering::Relaxed) {
+        let permits = if shared.is_starved.load(Ordering::Relaxed) {
             dials_max(&shared.config) / 2
         } else {
             1
         };
-        let _turn = shared.dials.acquire_many(u32::try_from(share).unwrap_or(1).max(1)).await;
-        drop(next);
-        if let Ok(outcome) = tokio::time::timeout(TURN_MAX, link(shared, peer)).await {
+        let _permit = shared.dials.acquire_many(u32::try_from(permits).unwrap_or(1).max(1)).await;
+        drop(guard);
+        if let Ok(outcome) = tokio::time::timeout(DIAL_PERMIT_TIMEOUT, link(shared, peer)).await {
             return outcome;
         }
     }
@@ -188,32 +199,32 @@ pub(super) async fn link_in_turn(shared: &Arc<Shared>, peer: &Peer) -> Result<Ar
 
 enum Entry {
     Ready(Arc<Link>),
-    Wait(watch::Receiver<Outcome>),
+    Wait(watch::Receiver<DialOutcome>),
 }
 
 impl Shared {
     fn links_entry(self: &Arc<Self>, peer: &Peer) -> Entry {
-        let mut places = self.links.0.lock();
-        if !places.contains_key(&peer.address) && places.len() >= SWEEP_ABOVE {
-            places.retain(|_, place| place.up().is_some() || !place.dials.is_empty());
+        let mut table = self.links.0.lock();
+        if !table.contains_key(&peer.address) && table.len() >= SWEEP_THRESHOLD {
+            table.retain(|_, entry| entry.open_link().is_some() || !entry.dials.is_empty());
         }
-        let place = places.entry(peer.address).or_default();
-        if let Some(link) = place.up().filter(|link| link.suits(peer)) {
+        let entry = table.entry(peer.address).or_default();
+        if let Some(link) = entry.open_link().filter(|link| link.matches(peer)) {
             return Entry::Ready(Arc::clone(link));
         }
-        if let Some(outcome) = place.dials.get(&peer.id).or_else(|| place.dials.get(&None)) {
+        if let Some(outcome) = entry.dials.get(&peer.id).or_else(|| entry.dials.get(&None)) {
             return Entry::Wait(outcome.clone());
         }
         let (outcome_tx, outcome) = watch::channel(None);
-        place.dials.insert(peer.id, outcome.clone());
-        drop(places);
+        entry.dials.insert(peer.id, outcome.clone());
+        drop(table);
         tokio::spawn(dial(Arc::clone(self), *peer, outcome_tx));
         Entry::Wait(outcome)
     }
 }
 
 /// Dials, stores the outcome in the table and tells all who wait. Runs until the connection ends.
-async fn dial(shared: Arc<Shared>, peer: Peer, outcome_tx: watch::Sender<Outcome>) {
+async fn dial(shared: Arc<Shared>, peer: Peer, outcome_tx: watch::Sender<DialOutcome>) {
     let limit = shared.config.handshake_timeout;
     let result = match tokio::time::timeout(limit, connect(&shared, &peer)).await {
         Ok(result) => result.map(Arc::new),
@@ -223,18 +234,19 @@ async fn dial(shared: Arc<Shared>, peer: Peer, outcome_tx: watch::Sender<Outcome
         }
     };
     if let Err(Error::Refused { reason, .. }) = &result {
-        shared.notices.warn(peer.address, Kind::Dialled, reason);
+        shared.warnings.warn(peer.address, Kind::Dial, reason);
     }
     let dialled = result.as_ref().ok().cloned();
-    outcome_tx.send_replace(Some(shared.links.note(&peer, result)));
-    let Some(link) = dialled.filter(|link| link.is_up() && link.version >= hello::TERMS_SINCE)
+    outcome_tx.send_replace(Some(shared.links.finish_dial(&peer, result)));
+    let Some(link) =
+        dialled.filter(|link| link.is_up() && link.version >= hello::CAPABILITIES_SINCE)
     else {
         return;
     };
-    shared.liveness.add(link.remote.id, &link.connection, Dialler::This);
+    shared.liveness.add(link.remote.id, &link.connection, Dialler::Local);
     // A peer without a connection of its own probes on this one.
     while let Ok(datagram) = link.connection.read_datagram().await {
-        shared.liveness.take(&datagram);
+        shared.liveness.receive(&datagram);
     }
 }
 
@@ -246,51 +258,52 @@ async fn connect(shared: &Shared, peer: &Peer) -> Result<Link, Error> {
         return Err(Error::Unreachable { address, reason });
     }
     let unreachable = |reason: String| Error::Unreachable { address, reason };
-    let connecting = shared.endpoint.connect_with(shared.proof.client(), address, &shared.name);
+    let connecting =
+        shared.endpoint.connect_with(shared.certificates.client(), address, &shared.name);
     let mut connecting = connecting.map_err(|e| unreachable(e.to_string()))?;
     // The idle timeout of QUIC is longer. An error is the same in the next step.
     let limit = shared.config.idle_timeout;
     if tokio::time::timeout(limit, connecting.handshake_data()).await.is_err() {
         // It ends by that timeout. Closed now, it would answer each retry of a late peer with a close, and get another retry.
-        tokio::spawn(tokio::time::timeout(quic_times(&shared.config).1, connecting));
+        tokio::spawn(tokio::time::timeout(quic_timeouts(&shared.config).1, connecting));
         return Err(unreachable(format!("no answer within {} ms", limit.as_millis())));
     }
-    let connection = connecting.await.map_err(|e| close::of_dial(&e, address))?;
-    match greet(shared, &connection, address, peer.id).await {
-        Ok((remote, version, terms)) => {
-            let (pace, datagram_space) =
+    let connection = connecting.await.map_err(|e| close::dial_error(&e, address))?;
+    match exchange_hello(shared, &connection, address, peer.id).await {
+        Ok((remote, version, capabilities)) => {
+            let (pacer, datagram_capacity) =
                 (Mutex::default(), connection.datagram_send_buffer_space());
-            Ok(Link { connection, remote, version, terms, pace, datagram_space })
+            Ok(Link { connection, remote, version, capabilities, pacer, datagram_capacity })
         }
         Err(Error::Closed { reason }) => Err(unreachable(reason)),
         Err(error) => {
             if let Error::Refused { reason, .. } = &error {
-                connection.close(REFUSED, close::shortened(reason));
+                connection.close(REFUSED, close::truncate(reason));
             }
             Err(error)
         }
     }
 }
 
-async fn greet(
+async fn exchange_hello(
     shared: &Shared,
     connection: &quinn::Connection,
     address: SocketAddr,
     expected: Option<NodeId>,
-) -> Result<(Remote, u16, Terms), Error> {
-    let (stream, answers) =
-        connection.open_bi().await.map_err(|e| close::of_connection(&e, address))?;
+) -> Result<(Remote, u16, Capabilities), Error> {
+    let (stream, recv) =
+        connection.open_bi().await.map_err(|e| close::connection_error(&e, address))?;
     let mut sender = FrameSender::new(stream, address, Class::Control, hello::SIZE_MAX);
-    let mut receiver = FrameReceiver::new(answers, address, Class::Control, hello::SIZE_MAX);
-    let told = shared.terms.borrow().clone();
-    sender.send(hello::hello(&shared.identity, &told, shared.advertised, expected)).await?;
+    let mut receiver = FrameReceiver::new(recv, address, Class::Control, hello::SIZE_MAX);
+    let sent = shared.capabilities.borrow().clone();
+    sender.send(hello::hello(&shared.identity, &sent, shared.advertised, expected)).await?;
     sender.finish();
-    let answer = receiver.receive().await?.ok_or(Error::Malformed { what: "hello answer" })?;
+    let reply = receiver.receive().await?.ok_or(Error::Malformed { what: "hello answer" })?;
     let refused = |reason| Error::Refused { address, reason };
-    let (remote, version, terms) = hello::welcomed(&answer, &told, expected).map_err(refused)?;
-    let own = shared.terms.borrow().clone();
-    match Terms::conflict((&shared.identity.name, &own), (&remote.name, &terms)) {
+    let (remote, version, caps) = hello::parse_welcome(&reply, &sent, expected).map_err(refused)?;
+    let current = shared.capabilities.borrow().clone();
+    match Capabilities::conflict((&shared.identity.name, &current), (&remote.name, &caps)) {
         Some(reason) => Err(refused(reason)),
-        None => Ok((remote, version, terms)),
+        None => Ok((remote, version, caps)),
     }
 }

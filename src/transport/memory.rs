@@ -23,10 +23,10 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, Sleep};
 
-use super::fate::{Arrival, Draws, Link};
+use super::link_faults::{Arrival, Link, RandomDraws};
 
 /// The most datagrams that wait for one socket; more are lost, as in a kernel.
-const WAITING_MAX: usize = 4_096;
+const QUEUED_MAX: usize = 4_096;
 
 /// What went over a [`MemoryNetwork`]: equal for equal runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct Trace {
 
 /// Where the network's time comes from.
 #[derive(Clone, Copy, Debug)]
-enum Time {
+enum TimeSource {
     /// From tokio's timers, since the first datagram.
     Tokio(Option<Instant>),
     /// From [`MemoryNetwork::advance_to`].
@@ -54,16 +54,16 @@ enum Time {
 
 /// A network in memory. Cheap to clone; all clones are the same network.
 #[derive(Clone)]
-pub struct MemoryNetwork(Arc<Mutex<Wires>>);
+pub struct MemoryNetwork(Arc<Mutex<NetworkState>>);
 
-struct Wires {
+struct NetworkState {
     rng: StdRng,
-    time: Time,
+    time: TimeSource,
     sockets: BTreeMap<SocketAddr, Weak<MemorySocket>>,
     default: Link,
     links: BTreeMap<(SocketAddr, SocketAddr), Link>,
     /// When what was sent over a link with a rate has left.
-    busy: BTreeMap<(SocketAddr, SocketAddr), Duration>,
+    busy_until: BTreeMap<(SocketAddr, SocketAddr), Duration>,
     cuts: BTreeSet<(SocketAddr, SocketAddr)>,
     isolated: BTreeSet<SocketAddr>,
     sequence: u64,
@@ -74,24 +74,24 @@ impl MemoryNetwork {
     /// Makes a network without faults and with the default [`Link`] between all addresses.
     #[must_use]
     pub fn new(rng_seed: u64) -> Self {
-        Self::with_time(rng_seed, Time::Tokio(None))
+        Self::with_time(rng_seed, TimeSource::Tokio(None))
     }
 
     /// Makes a network like [`MemoryNetwork::new`] whose time stands still between calls of
     /// [`MemoryNetwork::advance_to`]. Its sockets may belong to different runtimes, each with a clock of its own.
     #[must_use]
     pub fn stepped(rng_seed: u64) -> Self {
-        Self::with_time(rng_seed, Time::Stepped(Duration::ZERO))
+        Self::with_time(rng_seed, TimeSource::Stepped(Duration::ZERO))
     }
 
-    fn with_time(rng_seed: u64, time: Time) -> Self {
-        Self(Arc::new(Mutex::new(Wires {
+    fn with_time(rng_seed: u64, time: TimeSource) -> Self {
+        Self(Arc::new(Mutex::new(NetworkState {
             rng: StdRng::seed_from_u64(rng_seed),
             time,
             sockets: BTreeMap::new(),
             default: Link::default(),
             links: BTreeMap::new(),
-            busy: BTreeMap::new(),
+            busy_until: BTreeMap::new(),
             cuts: BTreeSet::new(),
             isolated: BTreeSet::new(),
             sequence: 0,
@@ -105,7 +105,7 @@ impl MemoryNetwork {
         let socket = Arc::new(MemorySocket {
             network: self.clone(),
             address,
-            inbox: Mutex::new(Inbox { waiting: BTreeMap::new(), timer: None, waker: None }),
+            inbox: Mutex::new(Inbox { queue: BTreeMap::new(), timer: None, waker: None }),
         });
         self.0.lock().sockets.insert(address, Arc::downgrade(&socket));
         socket
@@ -128,9 +128,9 @@ impl MemoryNetwork {
 
     /// Ends all cuts and isolations. What [`MemoryNetwork::set_link`] set stays.
     pub fn heal(&self) {
-        let mut wires = self.0.lock();
-        wires.cuts.clear();
-        wires.isolated.clear();
+        let mut state = self.0.lock();
+        state.cuts.clear();
+        state.isolated.clear();
     }
 
     /// Sets how datagrams fare between addresses that have no [`MemoryNetwork::set_link`] of their own.
@@ -151,11 +151,11 @@ impl MemoryNetwork {
     /// Brings a stepped network to `now`, counted from its beginning, and wakes the sockets at which something has arrived
     /// by then. Time does not go back. On a network that follows tokio's timers it does nothing.
     pub fn advance_to(&self, now: Duration) {
-        let mut wires = self.0.lock();
-        let Time::Stepped(at) = &mut wires.time else { return };
+        let mut state = self.0.lock();
+        let TimeSource::Stepped(at) = &mut state.time else { return };
         *at = now.max(*at);
-        let sockets: Vec<_> = wires.sockets.values().filter_map(Weak::upgrade).collect();
-        drop(wires);
+        let sockets: Vec<_> = state.sockets.values().filter_map(Weak::upgrade).collect();
+        drop(state);
         for socket in sockets {
             socket.inbox.lock().wake_if_due(now);
         }
@@ -174,28 +174,28 @@ impl MemoryNetwork {
 
     /// The time since the network's beginning, and the instant of that, if it is one of tokio's.
     fn now(&self) -> (Duration, Option<Instant>) {
-        let mut wires = self.0.lock();
-        let now = wires.now();
-        match wires.time {
-            Time::Tokio(origin) => (now, origin),
-            Time::Stepped(_) => (now, None),
+        let mut state = self.0.lock();
+        let now = state.now();
+        match state.time {
+            TimeSource::Tokio(origin) => (now, origin),
+            TimeSource::Stepped(_) => (now, None),
         }
     }
 
     fn deliver(&self, from: SocketAddr, to: SocketAddr, bytes: &[u8], ecn: Option<EcnCodepoint>) {
-        let mut wires = self.0.lock();
-        let now = wires.now();
-        let fates = wires.fates(now, from, to, bytes);
-        let Some(target) = wires.sockets.get(&to).and_then(Weak::upgrade) else { return };
-        let first = wires.sequence;
-        wires.sequence += fates.len() as u64;
-        let is_stepped = matches!(wires.time, Time::Stepped(_));
-        drop(wires);
+        let mut state = self.0.lock();
+        let now = state.now();
+        let arrivals = state.apply_faults(now, from, to, bytes);
+        let Some(target) = state.sockets.get(&to).and_then(Weak::upgrade) else { return };
+        let first = state.sequence;
+        state.sequence += arrivals.len() as u64;
+        let is_stepped = matches!(state.time, TimeSource::Stepped(_));
+        drop(state);
         let bytes = Bytes::copy_from_slice(bytes);
-        let numbered = fates.into_iter().zip(first..);
+        let numbered = arrivals.into_iter().zip(first..);
         let mut inbox = target.inbox.lock();
         inbox.add(numbered.map(|(copy, sequence)| {
-            ((now + copy.after, sequence), Datagram { from, bytes: copy.contents(&bytes), ecn })
+            ((now + copy.delay, sequence), Datagram { from, bytes: copy.contents(&bytes), ecn })
         }));
         // On tokio's time the socket itself sets its timer anew.
         inbox.wake_if_due(if is_stepped { now } else { Duration::MAX });
@@ -208,17 +208,17 @@ impl fmt::Debug for MemoryNetwork {
     }
 }
 
-impl Wires {
+impl NetworkState {
     /// The time since the network's beginning.
     fn now(&mut self) -> Duration {
         match &mut self.time {
-            Time::Tokio(origin) => origin.get_or_insert_with(Instant::now).elapsed(),
-            Time::Stepped(now) => *now,
+            TimeSource::Tokio(origin) => origin.get_or_insert_with(Instant::now).elapsed(),
+            TimeSource::Stepped(now) => *now,
         }
     }
 
     /// Decides which copies arrive and how, and writes it into the trace.
-    fn fates(
+    fn apply_faults(
         &mut self,
         now: Duration,
         from: SocketAddr,
@@ -228,40 +228,40 @@ impl Wires {
         let length = bytes.len();
         let link = self.links.get(&(from, to)).copied().unwrap_or(self.default);
         // Drawn for each datagram, lost or not, so that a cut does not shift the fates of the others.
-        let draws = Draws::new(&mut self.rng);
+        let draws = RandomDraws::new(&mut self.rng);
         let is_cut = self.cuts.contains(&(from, to))
             || self.isolated.contains(&from)
             || self.isolated.contains(&to);
-        let mut fates = if is_cut { Vec::new() } else { link.copies(&draws, length) };
+        let mut arrivals = if is_cut { Vec::new() } else { link.copies(&draws, length) };
         if link.rate.is_some() && !is_cut {
-            let busy = self.busy.entry((from, to)).or_default();
-            match link.leaves(now, *busy, length) {
+            let busy = self.busy_until.entry((from, to)).or_default();
+            match link.departure(now, *busy, length) {
                 Some(at) => {
                     *busy = at;
-                    fates.iter_mut().for_each(|copy| copy.after += at - now);
+                    arrivals.iter_mut().for_each(|copy| copy.delay += at - now);
                 }
-                None => fates.clear(),
+                None => arrivals.clear(),
             }
         }
-        let corrupted = fates.iter().filter(|copy| copy.corruption.is_some()).count() as u64;
+        let corrupted = arrivals.iter().filter(|copy| copy.corruption.is_some()).count() as u64;
         let words = [
             u64::try_from(now.as_nanos()).unwrap_or(u64::MAX),
             u64::from(from.port()) << 32 | u64::from(to.port()),
             length as u64,
-            fates.len() as u64 | corrupted << 8,
+            arrivals.len() as u64 | corrupted << 8,
         ];
         self.trace.digest = hash(self.trace.digest, words.into_iter());
         self.trace.contents = hash(self.trace.contents, bytes.chunks(8).map(word));
         self.trace.sent += 1;
-        self.trace.lost += u64::from(fates.is_empty());
+        self.trace.lost += u64::from(arrivals.is_empty());
         self.trace.corrupted += corrupted;
-        fates
+        arrivals
     }
 }
 
 /// FNV-1a, a word at a time.
-fn hash(begin: u64, words: impl Iterator<Item = u64>) -> u64 {
-    words.fold(begin, |hash, word| (hash ^ word).wrapping_mul(0x0100_0000_01b3))
+fn hash(seed: u64, words: impl Iterator<Item = u64>) -> u64 {
+    words.fold(seed, |hash, word| (hash ^ word).wrapping_mul(0x0100_0000_01b3))
 }
 
 /// Up to eight bytes as one word.
@@ -279,22 +279,22 @@ struct Datagram {
 
 struct Inbox {
     /// By time of arrival, then by order of sending.
-    waiting: BTreeMap<(Duration, u64), Datagram>,
+    queue: BTreeMap<(Duration, u64), Datagram>,
     timer: Option<Pin<Box<Sleep>>>,
     waker: Option<Waker>,
 }
 
 impl Inbox {
     fn add(&mut self, datagrams: impl Iterator<Item = ((Duration, u64), Datagram)>) {
-        for (place, datagram) in datagrams {
-            if self.waiting.len() < WAITING_MAX {
-                self.waiting.insert(place, datagram);
+        for (key, datagram) in datagrams {
+            if self.queue.len() < QUEUED_MAX {
+                self.queue.insert(key, datagram);
             }
         }
     }
 
     fn wake_if_due(&mut self, now: Duration) {
-        let is_due = self.waiting.first_key_value().is_some_and(|((at, _), _)| *at <= now);
+        let is_due = self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= now);
         if is_due && let Some(waker) = self.waker.take() {
             waker.wake();
         }
@@ -310,8 +310,8 @@ struct MemorySocket {
 impl MemorySocket {
     /// Tells whether the network still knows this very socket.
     fn is_attached(&self) -> bool {
-        let wires = self.network.0.lock();
-        wires.sockets.get(&self.address).is_some_and(|s| std::ptr::eq(s.as_ptr(), self))
+        let state = self.network.0.lock();
+        state.sockets.get(&self.address).is_some_and(|s| std::ptr::eq(s.as_ptr(), self))
     }
 }
 
@@ -347,7 +347,7 @@ impl AsyncUdpSocket for MemorySocket {
             let (now, origin) = self.network.now();
             let mut count = 0;
             for (buffer, meta) in bufs.iter_mut().zip(meta.iter_mut()) {
-                let Some(first) = inbox.waiting.first_entry() else { break };
+                let Some(first) = inbox.queue.first_entry() else { break };
                 if first.key().0 > now {
                     break;
                 }
@@ -367,7 +367,7 @@ impl AsyncUdpSocket for MemorySocket {
                 return Poll::Ready(Ok(count));
             }
             inbox.waker = Some(cx.waker().clone());
-            let Some(((next, _), _)) = inbox.waiting.first_key_value() else {
+            let Some(((next, _), _)) = inbox.queue.first_key_value() else {
                 return Poll::Pending;
             };
             let Some(origin) = origin else { return Poll::Pending };

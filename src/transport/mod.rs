@@ -15,38 +15,38 @@
 
 mod accept;
 mod calls;
+mod capabilities;
 mod close;
 mod config;
 mod credentials;
 mod datagrams;
 mod endpoint;
 mod error;
-mod fate;
 mod frame;
 mod hello;
+mod link_faults;
 mod links;
 mod liveness;
 mod memory;
 mod notice;
-pub(crate) mod outside;
 mod pace;
 mod peer;
 pub(crate) mod port_tls;
 #[cfg(feature = "redis")]
 pub(crate) mod provider;
 mod renewal;
-mod second;
+mod second_port;
 mod send_queues;
 mod silence;
 #[cfg(target_os = "linux")]
 mod socket;
-mod standstill;
 mod stream;
-mod terms;
 #[cfg(test)]
 mod tests;
 mod tls;
+pub(crate) mod tls_client;
 mod verify;
+mod watchdog;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -58,33 +58,33 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 pub use self::calls::serve_calls;
+pub(crate) use self::capabilities::Capabilities;
 pub(crate) use self::close::BUSY;
 pub use self::config::{Config, FrameMax};
 pub use self::credentials::{Credentials, Secret};
 pub use self::datagrams::{DATAGRAM_MAX, Datagram, DatagramReport, Datagrams};
 pub use self::endpoint::Socket;
 pub use self::error::Error;
-pub use self::fate::Link;
 pub use self::frame::{FrameReceiver, FrameSender};
-pub(crate) use self::hello::TERMS_SINCE;
-pub(crate) use self::links::Reached;
+pub(crate) use self::hello::CAPABILITIES_SINCE;
+pub use self::link_faults::Link;
+pub(crate) use self::links::LinkInfo;
 pub use self::memory::{MemoryNetwork, Trace};
 pub use self::peer::{Class, Identity, Peer, Purpose, Remote};
 pub use self::port_tls::Tls;
 pub use self::send_queues::SendQueues;
 /// The earlier name of [`SendQueues`].
 pub use self::send_queues::SendQueues as Lanes;
-use self::stream::Opening;
-pub(crate) use self::terms::Terms;
+use self::stream::StreamHeader;
 use crate::ids::NodeId;
 use crate::time::{Clock, Timestamp};
 
 /// How many incoming streams may wait for [`Incoming::accept`]; beyond it, their peers wait.
 const INCOMING_MAX: usize = 256;
 /// How long [`Transport::close`] waits for the goodbyes to leave.
-const GOODBYE_MAX: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often it looks whether they have.
-const LOOK: Duration = Duration::from_millis(5);
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The impure parts that production and simulation fill differently.
 #[derive(Debug)]
@@ -149,7 +149,7 @@ struct Handle(Arc<Shared>);
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.0.second.close("stopped");
+        self.0.second_port.close("stopped");
         self.0.endpoint.close(close::GOODBYE, b"stopped");
     }
 }
@@ -159,14 +159,14 @@ impl Drop for Handle {
 struct Shared {
     config: Config,
     identity: Identity,
-    terms: watch::Sender<Terms>,
+    capabilities: watch::Sender<Capabilities>,
     endpoint: quinn::Endpoint,
     advertised: SocketAddr,
     local: SocketAddr,
     /// The name that certificates of this cluster are valid for.
     name: String,
     links: links::Links,
-    guests: Arc<accept::Guests>,
+    inbound: Arc<accept::InboundConnections>,
     liveness: liveness::Liveness,
     /// Limits the dials to new peers that are under way.
     dials: Semaphore,
@@ -175,10 +175,10 @@ struct Shared {
     /// Whether a timer has been late within the last second or so.
     is_starved: AtomicBool,
     callers: calls::Callers,
-    mail: datagrams::Mail,
-    notices: notice::Notices,
-    proof: renewal::Proof,
-    second: second::Second,
+    datagrams: datagrams::DatagramState,
+    warnings: notice::WarningLimiter,
+    certificates: renewal::Certificates,
+    second_port: second_port::SecondPort,
 }
 
 impl Transport {
@@ -194,39 +194,39 @@ impl Transport {
         parts: Parts,
     ) -> Result<(Self, Incoming), Error> {
         config.check()?;
-        let read = renewal::contents(&credentials);
+        let fingerprint = renewal::hash_files(&credentials);
         let tls = tls::configure(&credentials, &identity, &parts.rng_seed)?;
-        let (name, ends) = (tls.name.clone(), tls.ends);
-        let (endpoint, advertised, handshakes) =
+        let (name, expiry) = (tls.name.clone(), tls.expiry);
+        let (endpoint, advertised, configs) =
             endpoint::build(&config, tls, parts, identity.advertise)?;
         let local = endpoint
             .local_addr()
             .map_err(|e| Error::fatal_io("the cluster socket has no address", e))?;
         let (inbox_tx, inbox) = mpsc::channel(INCOMING_MAX);
         let shared = Arc::new(Shared {
-            second: second::Second::new(&inbox_tx),
+            second_port: second_port::SecondPort::new(&inbox_tx),
             liveness: liveness::Liveness::new(identity.node, config.clone()),
             dials: Semaphore::new(links::dials_max(&config)),
             next_dial: tokio::sync::Mutex::default(),
             is_starved: AtomicBool::new(false),
             config,
-            terms: watch::Sender::new(Terms::fixed(identity.settings.clone())),
+            capabilities: watch::Sender::new(Capabilities::fixed(identity.settings.clone())),
             identity,
             endpoint,
             advertised,
             local,
             name,
             links: links::Links::default(),
-            guests: Arc::default(),
+            inbound: Arc::default(),
             callers: calls::Callers::default(),
-            mail: datagrams::Mail::default(),
-            notices: notice::Notices::default(),
-            proof: renewal::Proof::new(credentials, handshakes, ends, read),
+            datagrams: datagrams::DatagramState::default(),
+            warnings: notice::WarningLimiter::default(),
+            certificates: renewal::Certificates::new(credentials, configs, expiry, fingerprint),
         });
         tokio::spawn(accept::run(Arc::clone(&shared), shared.endpoint.clone(), inbox_tx));
-        let interval = liveness::look_interval(&shared.config);
-        tokio::spawn(standstill::watch(Arc::downgrade(&shared), interval));
-        if shared.proof.can_change() {
+        let interval = liveness::check_interval(&shared.config);
+        tokio::spawn(watchdog::watch(Arc::downgrade(&shared), interval));
+        if shared.certificates.is_reloadable() {
             tokio::spawn(renewal::watch(Arc::downgrade(&shared), Clock::system()));
         }
         Ok((Self(Arc::new(Handle(shared))), Incoming(inbox)))
@@ -251,16 +251,16 @@ impl Transport {
     }
 
     /// Changes the terms on which this node takes links, and ends the links that break them.
-    pub(crate) fn set_terms(&self, terms: Terms) {
+    pub(crate) fn set_capabilities(&self, caps: Capabilities) {
         let shared = &self.0.0;
-        if shared.terms.send_replace(terms.clone()) != terms {
-            shared.links.end_conflicting(&shared.identity.name, &terms);
+        if shared.capabilities.send_replace(caps.clone()) != caps {
+            shared.links.close_conflicting(&shared.identity.name, &caps);
         }
     }
 
     /// Tells why a node that this one has dialled lately does not work with it.
     pub(crate) fn refusal(&self) -> Option<String> {
-        self.0.0.notices.refusal()
+        self.0.0.warnings.refusal()
     }
 
     /// Reads the certificate files again, if the credentials are such, for every link that is made from now on. Links that are up
@@ -275,7 +275,7 @@ impl Transport {
     /// Gives when the certificate of this node expires; none when it is derived from a secret.
     #[must_use]
     pub fn certificate_expires(&self) -> Option<Timestamp> {
-        self.0.0.proof.ends()
+        self.0.0.certificates.expiry()
     }
 
     /// Opens a stream of frames to `peer`, dialling it if there is no link. The peer sees the stream with the first
@@ -291,37 +291,37 @@ impl Transport {
         peer: &Peer,
         purpose: Purpose,
     ) -> Result<(FrameSender, FrameReceiver, Remote), Error> {
-        self.0.0.open(peer, Opening { purpose, is_calls: false }).await
+        self.0.0.open(peer, StreamHeader { purpose, is_calls: false }).await
     }
 
     /// Dials whichever node is at `address`, unless there is a link. Gives none if that is this node itself.
-    pub(crate) async fn reach(&self, address: SocketAddr) -> Result<Option<Reached>, Error> {
-        if address == self.advertised() || self.0.0.second.address() == Some(address) {
+    pub(crate) async fn reach(&self, address: SocketAddr) -> Result<Option<LinkInfo>, Error> {
+        if address == self.advertised() || self.0.0.second_port.address() == Some(address) {
             return Ok(None);
         }
         match links::link(&self.0.0, &Peer { id: None, address }).await {
-            Ok(link) => Ok(Some(link.reached())),
-            Err(Error::Refused { reason, .. }) if reason == hello::ITSELF => Ok(None),
+            Ok(link) => Ok(Some(link.info())),
+            Err(Error::Refused { reason, .. }) if reason == hello::SELF_DIAL => Ok(None),
             Err(error) => Err(error),
         }
     }
 
     /// The nodes that have a connection to this one, each with the address that its packets come from.
     pub(crate) fn callers(&self) -> Vec<(Remote, SocketAddr)> {
-        self.0.0.guests.callers()
+        self.0.0.inbound.callers()
     }
 
     /// The nodes to which a link is up, each with its shortest round trip ever and its smoothed one.
     pub(crate) fn round_trips(&self) -> Vec<(NodeId, Duration, Duration)> {
-        let of = |link: &Arc<links::Link>| {
+        let rtts = |link: &Arc<links::Link>| {
             (link.remote.id, link.connection.min_rtt(), link.connection.rtt())
         };
-        self.0.0.links.up().iter().map(of).collect()
+        self.0.0.links.open_links().iter().map(rtts).collect()
     }
 
     /// The shortest round trip of the link to `peer`, if one is up.
-    pub(crate) fn distance(&self, peer: &Peer) -> Option<Duration> {
-        self.0.0.links.to(peer).map(|link| link.connection.min_rtt())
+    pub(crate) fn min_rtt(&self, peer: &Peer) -> Option<Duration> {
+        self.0.0.links.get(peer).map(|link| link.connection.min_rtt())
     }
 
     /// The nodes with a connection in each direction, and each change of them. Nodes of release 0.2.0 are never among them.
@@ -331,7 +331,7 @@ impl Transport {
 
     /// Gives the version of the node-to-node protocol that is spoken with `peer`, if there is a link to it.
     pub(crate) fn version(&self, peer: &Peer) -> Option<u16> {
-        self.0.0.links.to(peer).map(|link| link.version)
+        self.0.0.links.get(peer).map(|link| link.version)
     }
 
     /// Sends `request` to `peer` and waits for its answer. All calls to one peer for one purpose share a stream; their
@@ -366,13 +366,13 @@ impl Transport {
     /// Where the datagrams of peers come out; taken a second time, none do.
     #[must_use]
     pub fn datagrams(&self) -> Datagrams {
-        self.0.0.mail.take_inbox()
+        self.0.0.datagrams.take_inbox()
     }
 
     /// Tells how datagrams have fared.
     #[must_use]
     pub fn datagram_report(&self) -> DatagramReport {
-        self.0.0.mail.report()
+        self.0.0.datagrams.report()
     }
 
     /// Gives send queues for messages that may be lost: pushed without waiting, dropped when a peer is slow or not there.
@@ -400,24 +400,25 @@ impl Transport {
                 lost_packets: stats.path.lost_packets,
             }
         };
-        self.0.0.links.up().iter().map(report).collect()
+        self.0.0.links.open_links().iter().map(report).collect()
     }
 
     /// Says goodbye to all peers, so that they see it at once and not by a timeout, and ends all links.
     pub async fn close(&self, reason: &str) {
-        let Shared { endpoint, links, guests, second, .. } = &*self.0.0;
-        second.close(reason);
+        let Shared { endpoint, links, inbound, second_port, .. } = &*self.0.0;
+        second_port.close(reason);
         // Unanswered dials and the remains of earlier links would be waited for, too: for three
         // probe timeouts of a second.
-        let others = endpoint.open_connections().saturating_sub(links.up().len() + guests.count());
-        endpoint.close(close::GOODBYE, close::shortened(reason));
-        let gone = async {
-            while endpoint.open_connections() > others {
-                tokio::time::sleep(LOOK).await;
+        let lingering =
+            endpoint.open_connections().saturating_sub(links.open_links().len() + inbound.count());
+        endpoint.close(close::GOODBYE, close::truncate(reason));
+        let closed = async {
+            while endpoint.open_connections() > lingering {
+                tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
             }
         };
         // Peers that do not answer are not waited for.
-        let _late = tokio::time::timeout(GOODBYE_MAX, gone).await;
+        let _timed_out = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
     }
 }
 
@@ -426,33 +427,33 @@ impl Shared {
     async fn open(
         self: &Arc<Self>,
         peer: &Peer,
-        opening: Opening,
+        header: StreamHeader,
     ) -> Result<(FrameSender, FrameReceiver, Remote), Error> {
         let address = peer.address;
         // A node that joins opens a stream of messages to every other. Votes and the log do not wait.
-        let link = if opening.purpose.class == Class::Publish {
-            links::link_in_turn(self, peer).await?
+        let link = if header.purpose.class == Class::Publish {
+            links::link_throttled(self, peer).await?
         } else {
             links::link(self, peer).await?
         };
         // Such a node would take the stream for malformed, and close the whole link.
-        if opening.purpose.class == Class::Tunnel && link.version < TERMS_SINCE {
+        if header.purpose.class == Class::Tunnel && link.version < CAPABILITIES_SINCE {
             let name = &link.remote.name;
             let reason = format!("{name} runs release 0.2.0, and byte streams need 0.3.0");
             return Err(Error::Refused { address, reason });
         }
-        let waited = self.config.handshake_timeout;
-        let opened = tokio::time::timeout(waited, link.connection.open_bi()).await;
+        let open_timeout = self.config.handshake_timeout;
+        let opened = tokio::time::timeout(open_timeout, link.connection.open_bi()).await;
         let Ok(opened) = opened else {
             let reason = format!("{} streams are open already", self.config.streams_max);
             return Err(Error::Unreachable { address, reason });
         };
-        let (stream, receiving) = opened.map_err(|e| close::of_connection(&e, address))?;
-        stream::prioritize(&stream, opening);
-        let (class, limit) = (opening.purpose.class, opening.limit(&self.config));
+        let (stream, recv) = opened.map_err(|e| close::connection_error(&e, address))?;
+        stream::prioritize(&stream, header);
+        let (class, limit) = (header.purpose.class, header.limit(&self.config));
         let mut sender = FrameSender::new(stream, address, class, limit);
-        let receiver = FrameReceiver::new(receiving, address, class, limit);
-        sender.send(opening.encode()).await?;
+        let receiver = FrameReceiver::new(recv, address, class, limit);
+        sender.send(header.encode()).await?;
         Ok((sender, receiver, link.remote.clone()))
     }
 }

@@ -13,15 +13,15 @@ use tokio::time::Instant;
 use super::hello;
 
 /// How long the same kind of warning about the same address is held back.
-const PAUSE: Duration = Duration::from_secs(10);
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// The most addresses and kinds remembered.
-const REMEMBERED_MAX: usize = 1_024;
+const ENTRIES_MAX: usize = 1_024;
 
 /// Which kind of event a warning tells of; each has its own pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     /// This node dialled and the two do not belong together.
-    Dialled,
+    Dial,
     /// A peer dialled and failed the TLS handshake.
     Handshake,
     /// A peer dialled and its hello was refused.
@@ -31,34 +31,34 @@ pub(super) enum Kind {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Notices {
-    said: Mutex<BTreeMap<(SocketAddr, Kind), Instant>>,
+pub(super) struct WarningLimiter {
+    last_logged: Mutex<BTreeMap<(SocketAddr, Kind), Instant>>,
     /// The last refusal of a dial.
     refusal: Mutex<Option<(Instant, String)>>,
 }
 
 /// Gives whom a warning is about. The ports of those who dial are theirs to choose, and do not count.
-fn subject(address: SocketAddr, kind: Kind) -> SocketAddr {
+fn limit_key(address: SocketAddr, kind: Kind) -> SocketAddr {
     match kind {
-        Kind::Dialled => address,
+        Kind::Dial => address,
         Kind::Handshake | Kind::Hello | Kind::Malformed => SocketAddr::new(address.ip(), 0),
     }
 }
 
-impl Notices {
+impl WarningLimiter {
     /// Warns, unless the same was said a moment ago.
     pub(super) fn warn(&self, address: SocketAddr, kind: Kind, reason: &str) {
-        if reason == hello::ITSELF {
+        if reason == hello::SELF_DIAL {
             tracing::debug!(%address, "this address is this node's own");
             return;
         }
-        if kind == Kind::Dialled {
+        if kind == Kind::Dial {
             *self.refusal.lock() =
                 Some((Instant::now(), format!("no link to {address}: {reason}")));
         }
-        if self.is_due(subject(address, kind), kind) {
+        if self.is_due(limit_key(address, kind), kind) {
             match kind {
-                Kind::Dialled => tracing::warn!(%address, "no link to this peer: {reason}"),
+                Kind::Dial => tracing::warn!(%address, "no link to this peer: {reason}"),
                 Kind::Handshake => tracing::warn!(%address, "refused a handshake: {reason}"),
                 Kind::Hello => tracing::warn!(%address, "refused a peer: {reason}"),
                 Kind::Malformed => tracing::warn!(%address, "dropped a link: {reason}"),
@@ -68,27 +68,31 @@ impl Notices {
 
     /// The last refusal of a dial, if it is recent.
     pub(super) fn refusal(&self) -> Option<String> {
-        self.refusal.lock().clone().filter(|(at, _)| at.elapsed() < PAUSE).map(|(_, text)| text)
+        self.refusal
+            .lock()
+            .clone()
+            .filter(|(at, _)| at.elapsed() < WARN_INTERVAL)
+            .map(|(_, text)| text)
     }
 
     /// Tells whether such a warning was given.
     #[cfg(test)]
-    pub(super) fn has_said(&self, address: SocketAddr, kind: Kind) -> bool {
-        self.said.lock().contains_key(&(subject(address, kind), kind))
+    pub(super) fn has_warned(&self, address: SocketAddr, kind: Kind) -> bool {
+        self.last_logged.lock().contains_key(&(limit_key(address, kind), kind))
     }
 
-    fn is_due(&self, subject: SocketAddr, kind: Kind) -> bool {
+    fn is_due(&self, key: SocketAddr, kind: Kind) -> bool {
         let now = Instant::now();
-        let mut said = self.said.lock();
-        if said.len() >= REMEMBERED_MAX {
-            said.retain(|_, at| now.duration_since(*at) < PAUSE);
+        let mut logged = self.last_logged.lock();
+        if logged.len() >= ENTRIES_MAX {
+            logged.retain(|_, at| now.duration_since(*at) < WARN_INTERVAL);
         }
-        let is_due = match said.get(&(subject, kind)) {
-            Some(at) => now.duration_since(*at) >= PAUSE,
-            None => said.len() < REMEMBERED_MAX,
+        let is_due = match logged.get(&(key, kind)) {
+            Some(at) => now.duration_since(*at) >= WARN_INTERVAL,
+            None => logged.len() < ENTRIES_MAX,
         };
         if is_due {
-            said.insert((subject, kind), now);
+            logged.insert((key, kind), now);
         }
         is_due
     }
@@ -102,17 +106,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn warnings_are_held_back_and_their_memory_is_bounded() {
-        let notices = Notices::default();
+        let limiter = WarningLimiter::default();
         let ip = |n: u32| SocketAddr::from((Ipv4Addr::from_bits(n), 0));
-        assert!(notices.is_due(ip(1), Kind::Hello));
-        assert!(!notices.is_due(ip(1), Kind::Hello));
-        assert!(notices.is_due(ip(1), Kind::Handshake));
-        tokio::time::advance(PAUSE).await;
-        assert!(notices.is_due(ip(1), Kind::Hello));
-        let said = (0..10_000).filter(|n| notices.is_due(ip(*n), Kind::Dialled)).count();
-        assert!(said <= REMEMBERED_MAX, "{said}");
-        assert!(notices.said.lock().len() <= REMEMBERED_MAX);
-        tokio::time::advance(PAUSE).await;
-        assert!(notices.is_due(ip(20_000), Kind::Dialled));
+        assert!(limiter.is_due(ip(1), Kind::Hello));
+        assert!(!limiter.is_due(ip(1), Kind::Hello));
+        assert!(limiter.is_due(ip(1), Kind::Handshake));
+        tokio::time::advance(WARN_INTERVAL).await;
+        assert!(limiter.is_due(ip(1), Kind::Hello));
+        let logged = (0..10_000).filter(|n| limiter.is_due(ip(*n), Kind::Dial)).count();
+        assert!(logged <= ENTRIES_MAX, "{logged}");
+        assert!(limiter.last_logged.lock().len() <= ENTRIES_MAX);
+        tokio::time::advance(WARN_INTERVAL).await;
+        assert!(limiter.is_due(ip(20_000), Kind::Dial));
     }
 }

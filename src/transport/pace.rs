@@ -20,7 +20,7 @@ const REST: Duration = Duration::from_millis(50);
 
 /// The state of one link.
 #[derive(Debug, Default)]
-pub(super) enum Pace {
+pub(super) enum Pacer {
     /// Nothing waited when last looked.
     #[default]
     Free,
@@ -32,7 +32,7 @@ pub(super) enum Pace {
     Resting(Instant),
 }
 
-impl Pace {
+impl Pacer {
     /// Tells whether a datagram may be sent now; `is_empty` is whether none waits.
     pub(super) fn admits(&mut self, now: Instant, is_empty: bool) -> bool {
         let (next, is_admitted) = match *self {
@@ -55,26 +55,26 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_link_that_keeps_up_is_never_held_back() {
-        let mut pace = Pace::default();
+        let mut pacer = Pacer::default();
         for round in 0..10_000 {
-            assert!(pace.admits(Instant::now(), round % 40 == 0), "{round}");
+            assert!(pacer.admits(Instant::now(), round % 40 == 0), "{round}");
             tokio::time::advance(Duration::from_millis(1)).await;
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_does_not_is_given_to_streams_by_turns() {
-        let mut pace = Pace::default();
-        let mut turns = Vec::new();
+    async fn saturated_link_alternates_between_datagrams_and_streams() {
+        let mut pacer = Pacer::default();
+        let mut admitted = Vec::new();
         for millis in 0..400 {
             // It takes 20 ms to send what waits when no more is taken.
             let is_empty = millis % 120 >= 70;
-            turns.push(pace.admits(Instant::now(), is_empty));
+            admitted.push(pacer.admits(Instant::now(), is_empty));
             tokio::time::advance(Duration::from_millis(1)).await;
         }
-        assert_eq!(turns[..50], [true; 50]);
-        assert_eq!(turns[50..120], [false; 70]);
-        assert_eq!(turns[120..170], [true; 50]);
-        assert_eq!(turns[170..240], [false; 70]);
+        assert_eq!(admitted[..50], [true; 50]);
+        assert_eq!(admitted[50..120], [false; 70]);
+        assert_eq!(admitted[120..170], [true; 50]);
+        assert_eq!(admitted[170..240], [false; 70]);
     }
 }

@@ -22,10 +22,10 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::outside::sections;
+use super::tls_client::parse_pem;
 
 /// How often the files are read. They are used once two readings agree, because they are replaced one after the other.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// The first byte of a handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 22;
@@ -75,7 +75,7 @@ impl Tls {
 }
 
 /// What the files held at one time.
-struct Contents {
+struct PemFiles {
     certificate: Vec<u8>,
     key: Vec<u8>,
     authorities: Option<Vec<u8>>,
@@ -84,7 +84,7 @@ struct Contents {
 /// A digest of the files, or why they cannot be read.
 type Fingerprint = Result<Vec<u8>, String>;
 
-impl Contents {
+impl PemFiles {
     fn read(tls: &Tls) -> io::Result<Self> {
         Ok(Self {
             certificate: read(&tls.certificate_file)?,
@@ -102,7 +102,7 @@ impl Contents {
         hash.finish().as_ref().to_vec()
     }
 
-    fn server(&self, tls: &Tls) -> io::Result<Arc<ServerConfig>> {
+    fn server_config(&self, tls: &Tls) -> io::Result<Arc<ServerConfig>> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
@@ -111,34 +111,38 @@ impl Contents {
             None => builder.with_no_client_auth(),
             Some((path, bytes)) => {
                 let mut roots = RootCertStore::empty();
-                for authority in sections::<CertificateDer<'_>>(path, bytes)? {
-                    roots.add(authority).map_err(|error| named(path, error))?;
+                for authority in parse_pem::<CertificateDer<'_>>(path, bytes)? {
+                    roots.add(authority).map_err(|error| file_error(path, error))?;
                 }
                 let mut verifier =
                     WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
                 if tls.client_certificate_optional {
                     verifier = verifier.allow_unauthenticated();
                 }
-                builder.with_client_cert_verifier(verifier.build().map_err(|it| named(path, it))?)
+                builder
+                    .with_client_cert_verifier(verifier.build().map_err(|it| file_error(path, it))?)
             }
         };
         if memchr::memmem::find(&self.key, b"ENCRYPTED").is_some() {
-            return Err(named(
+            return Err(file_error(
                 &tls.key_file,
                 "the key has a passphrase; remove it by `openssl pkey`",
             ));
         }
-        let chain = sections::<CertificateDer<'_>>(&tls.certificate_file, &self.certificate)?;
-        let key = sections::<PrivateKeyDer<'_>>(&tls.key_file, &self.key)?.swap_remove(0);
+        let chain = parse_pem::<CertificateDer<'_>>(&tls.certificate_file, &self.certificate)?;
+        let key = parse_pem::<PrivateKeyDer<'_>>(&tls.key_file, &self.key)?.swap_remove(0);
         for issuer in chain.iter().skip(1) {
             let parsed = RootCertStore::empty().add(issuer.clone());
             parsed.map_err(|error| {
-                named(&tls.certificate_file, format!("its chain is damaged: {error}"))
+                file_error(&tls.certificate_file, format!("its chain is damaged: {error}"))
             })?;
         }
         let mut config = builder.with_single_cert(chain, key).map_err(|error| {
             let key = tls.key_file.display();
-            named(&tls.certificate_file, format!("cannot be used with the key in {key}: {error}"))
+            file_error(
+                &tls.certificate_file,
+                format!("cannot be used with the key in {key}: {error}"),
+            )
         })?;
         if tls.authorities_file.is_some() {
             // A resumed session shows no certificate, so it would outlive one that has expired.
@@ -149,15 +153,15 @@ impl Contents {
     }
 }
 
-fn named(path: &Path, why: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!("{}: {why}", path.display()))
+fn file_error(path: &Path, reason: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!("{}: {reason}", path.display()))
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| named(path, error))? as u64 > FILE_BYTES_MAX {
-        return Err(named(path, format!("it exceeds the limit of {FILE_BYTES_MAX} bytes")));
+    if read.map_err(|error| file_error(path, error))? as u64 > FILE_BYTES_MAX {
+        return Err(file_error(path, format!("it exceeds the limit of {FILE_BYTES_MAX} bytes")));
     }
     Ok(bytes)
 }
@@ -167,13 +171,13 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 pub(crate) struct TlsServer {
     tls: Tls,
     /// The digest of the files at the start.
-    first: Vec<u8>,
+    initial_digest: Vec<u8>,
     current: Mutex<Arc<ServerConfig>>,
 }
 
 /// How a client has begun its connection.
-pub(crate) enum Greeted {
-    Secure(Secure),
+pub(crate) enum MaybeTlsStream {
+    Secure(TlsConnection),
     /// With something other than a handshake. Nothing of it was read.
     Plain(TcpStream),
 }
@@ -181,9 +185,9 @@ pub(crate) enum Greeted {
 impl TlsServer {
     /// Reads the files. The error names the file that cannot be used.
     pub(crate) fn new(tls: &Tls) -> io::Result<Arc<Self>> {
-        let contents = Contents::read(tls)?;
-        let current = Mutex::new(contents.server(tls)?);
-        Ok(Arc::new(Self { tls: tls.clone(), first: contents.digest(), current }))
+        let contents = PemFiles::read(tls)?;
+        let current = Mutex::new(contents.server_config(tls)?);
+        Ok(Arc::new(Self { tls: tls.clone(), initial_digest: contents.digest(), current }))
     }
 
     pub(crate) const fn settings(&self) -> &Tls {
@@ -192,20 +196,20 @@ impl TlsServer {
 
     /// Uses changed files for the connections from then on. Runs until it is dropped.
     pub(crate) async fn watch(self: Arc<Self>, port: &'static str) {
-        let mut tried: Fingerprint = Ok(self.first.clone());
-        let mut seen = tried.clone();
+        let mut last_tried: Fingerprint = Ok(self.initial_digest.clone());
+        let mut last_seen = last_tried.clone();
         loop {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             let server = Arc::clone(&self);
             // Files may be on a disk that is slow.
-            let read = tokio::task::spawn_blocking(move || Contents::read(&server.tls));
+            let read = tokio::task::spawn_blocking(move || PemFiles::read(&server.tls));
             let Ok(read) = read.await else { return };
-            let found = read.as_ref().map(Contents::digest).map_err(ToString::to_string);
-            if std::mem::replace(&mut seen, found.clone()) != found || found == tried {
+            let latest = read.as_ref().map(PemFiles::digest).map_err(ToString::to_string);
+            if std::mem::replace(&mut last_seen, latest.clone()) != latest || latest == last_tried {
                 continue;
             }
-            tried = found;
-            match read.and_then(|contents| contents.server(&self.tls)) {
+            last_tried = latest;
+            match read.and_then(|contents| contents.server_config(&self.tls)) {
                 Ok(server) => {
                     *self.current.lock() = server;
                     tracing::info!("{port}: reloaded the TLS files; new connections use them");
@@ -218,79 +222,82 @@ impl TlsServer {
     }
 
     /// Shakes hands with a client. A client that leaves without a word gives [`ErrorKind::UnexpectedEof`].
-    pub(crate) async fn greet(&self, stream: TcpStream) -> io::Result<Greeted> {
+    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<MaybeTlsStream> {
         let handshake = async {
             let mut first = [0];
             if stream.peek(&mut first).await? == 0 {
                 return Err(io::Error::from(ErrorKind::UnexpectedEof));
             }
             if first != [HANDSHAKE] {
-                return Ok(Greeted::Plain(stream));
+                return Ok(MaybeTlsStream::Plain(stream));
             }
             let acceptor = TlsAcceptor::from(Arc::clone(&self.current.lock()));
             match acceptor.accept(stream).await {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(io::Error::other(
                     "the client left during the handshake; it may not trust the certificate",
                 )),
-                accepted => Ok(Greeted::Secure(Secure(Box::new(accepted?)))),
+                accepted => Ok(MaybeTlsStream::Secure(TlsConnection(Box::new(accepted?)))),
             }
         };
         let limit = self.tls.handshake_timeout;
-        let late = |_| {
+        let timed_out = |_| {
             let text = format!("no handshake within tls.handshake_timeout of {limit:?}");
             io::Error::new(ErrorKind::TimedOut, text)
         };
-        timeout(limit, handshake).await.map_err(late)?
+        timeout(limit, handshake).await.map_err(timed_out)?
     }
 }
 
 /// Sends a client its last words, and reads for a moment what it has sent: unread bytes would reset the connection.
-pub(crate) async fn dismiss(mut stream: impl AsyncRead + AsyncWrite + Unpin, words: &[u8]) {
-    let parting = async {
-        stream.write_all(words).await?;
+pub(crate) async fn send_and_close(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    message: &[u8],
+) {
+    let close = async {
+        stream.write_all(message).await?;
         stream.shutdown().await?;
         tokio::io::copy(&mut (&mut stream).take(64 * 1024), &mut tokio::io::sink()).await
     };
-    let _gone = timeout(Duration::from_secs(1), parting).await;
+    let _ignored = timeout(Duration::from_secs(1), close).await;
 }
 
 /// A connection behind its handshake.
-pub(crate) struct Secure(Box<TlsStream<TcpStream>>);
+pub(crate) struct TlsConnection(Box<TlsStream<TcpStream>>);
 
-impl Secure {
+impl TlsConnection {
     /// Gives it with Tokio's read and write traits.
-    pub(crate) fn stream(self) -> impl AsyncRead + AsyncWrite + Send + Unpin + use<> {
+    pub(crate) fn into_stream(self) -> impl AsyncRead + AsyncWrite + Send + Unpin + use<> {
         self.0
     }
 
     /// Gives it for a caller that waits for the socket's readiness itself.
-    pub(crate) fn records(self) -> (TcpStream, Box<Records>) {
+    pub(crate) fn into_parts(self) -> (TcpStream, Box<RecordLayer>) {
         let (stream, session) = self.0.into_inner();
-        (stream, Box::new(Records { session, unsent: 0, is_flooded: false, failure: None }))
+        (stream, Box::new(RecordLayer { session, unsent: 0, should_yield: false, failure: None }))
     }
 }
 
 /// Encrypts and decrypts on a socket that never blocks.
-pub(crate) struct Records {
+pub(crate) struct RecordLayer {
     session: ServerConnection,
     /// How many of the caller's bytes are encrypted, and not yet wholly in the socket.
     unsent: usize,
     /// Whether the last read took all that one read may take from the socket.
-    is_flooded: bool,
+    should_yield: bool,
     /// An error of the socket, which the caller gets after the bytes that came before it.
     failure: Option<io::Error>,
 }
 
 /// A socket with the blocking traits, which gives [`ErrorKind::WouldBlock`] in place of waiting.
-struct Now<'a>(&'a TcpStream);
+struct NonBlocking<'a>(&'a TcpStream);
 
-impl Read for Now<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.0.try_read(into)
+impl Read for NonBlocking<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.try_read(buffer)
     }
 }
 
-impl Write for Now<'_> {
+impl Write for NonBlocking<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }
@@ -304,39 +311,39 @@ impl Write for Now<'_> {
     }
 }
 
-impl Records {
+impl RecordLayer {
     /// Tells whether a read has something to give, whatever the socket says.
     pub(crate) fn has_input(&self) -> bool {
         !self.session.wants_read() || self.failure.is_some()
     }
 
     /// Tells whether the caller should yield before it reads again. Records that are empty or padded cost time and give no bytes.
-    pub(crate) const fn is_flooded(&self) -> bool {
-        self.is_flooded
+    pub(crate) const fn should_yield(&self) -> bool {
+        self.should_yield
     }
 
     /// Appends up to `most` bytes, as a read of a socket does: 0 is the end.
     pub(crate) fn read(
         &mut self,
         stream: &TcpStream,
-        into: &mut BytesMut,
-        most: usize,
+        buffer: &mut BytesMut,
+        limit: usize,
     ) -> io::Result<usize> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
         let (mut count, mut reads) = (0, 0);
-        let stop = loop {
+        let result = loop {
             let mut reader = self.session.reader();
             match reader.fill_buf() {
                 Ok([]) => break Ok(0),
                 Ok(bytes) => {
-                    let part = bytes.get(..most - count).unwrap_or(bytes);
-                    into.extend_from_slice(part);
-                    let taken = part.len();
-                    reader.consume(taken);
-                    count += taken;
-                    if count == most {
+                    let part = bytes.get(..limit - count).unwrap_or(bytes);
+                    buffer.extend_from_slice(part);
+                    let len = part.len();
+                    reader.consume(len);
+                    count += len;
+                    if count == limit {
                         break Ok(count);
                     }
                 }
@@ -344,7 +351,7 @@ impl Records {
                 Err(error) if reads == SOCKET_READS_MAX => break Err(error),
                 Err(_) => {
                     reads += 1;
-                    match self.session.read_tls(&mut Now(stream)) {
+                    match self.session.read_tls(&mut NonBlocking(stream)) {
                         Err(error) if error.kind() == ErrorKind::WouldBlock => break Err(error),
                         Err(error) if count > 0 => {
                             self.failure = Some(error);
@@ -356,8 +363,8 @@ impl Records {
                 }
             }
         };
-        self.is_flooded = reads == SOCKET_READS_MAX;
-        if count > 0 { Ok(count) } else { stop }
+        self.should_yield = reads == SOCKET_READS_MAX;
+        if count > 0 { Ok(count) } else { result }
     }
 
     /// Writes the first bytes, and counts them once all their records are in the socket. After [`ErrorKind::WouldBlock`], the next
@@ -374,7 +381,7 @@ impl Records {
 
     fn flush(&mut self, stream: &TcpStream) -> io::Result<()> {
         while self.session.wants_write() {
-            if self.session.write_tls(&mut Now(stream))? == 0 {
+            if self.session.write_tls(&mut NonBlocking(stream))? == 0 {
                 return Err(ErrorKind::WriteZero.into());
             }
         }
@@ -384,14 +391,14 @@ impl Records {
     /// Tells the client that the end is meant, if the socket takes that now.
     pub(crate) fn close(&mut self, stream: &TcpStream) {
         self.session.send_close_notify();
-        let _gone = self.flush(stream);
+        let _ignored = self.flush(stream);
     }
 }
 
 /// Writes the files of a port for `localhost`, which fit a client too. Each call makes a new authority, in `authorities.pem`.
 #[cfg(test)]
 pub(crate) fn issue(folder: &Path) -> Tls {
-    super::tests::certificates::write(folder, &["localhost"], super::tests::certificates::ENDS);
+    super::tests::certificates::write(folder, &["localhost"], super::tests::certificates::EXPIRY);
     Tls::new(folder.join("localhost.pem"), folder.join("localhost.key"))
 }
 
@@ -425,17 +432,17 @@ mod tests {
     fn a_chain_is_read_whole_or_refused() {
         let folder = tempfile::tempdir().unwrap();
         let tls = issue(folder.path());
-        let own = std::fs::read_to_string(&tls.certificate_file).unwrap();
+        let leaf = std::fs::read_to_string(&tls.certificate_file).unwrap();
         let issuer = std::fs::read_to_string(folder.path().join("authorities.pem")).unwrap();
-        for joined in [format!("{}{issuer}", own.trim_end()), format!("{own}\u{feff}{issuer}")] {
-            let chain = sections::<CertificateDer<'_>>(&tls.certificate_file, joined.as_bytes());
+        for joined in [format!("{}{issuer}", leaf.trim_end()), format!("{leaf}\u{feff}{issuer}")] {
+            let chain = parse_pem::<CertificateDer<'_>>(&tls.certificate_file, joined.as_bytes());
             assert_eq!(chain.unwrap().len(), 2);
         }
         let mut lines: Vec<_> = issuer.lines().collect();
         lines.remove(2);
         for (bytes, cause) in [
-            (format!("{own}{}\n", lines.join("\n")).into_bytes(), "chain is damaged"),
-            (format!("{own}-----BEG").into_bytes(), "ends within a PEM section"),
+            (format!("{leaf}{}\n", lines.join("\n")).into_bytes(), "chain is damaged"),
+            (format!("{leaf}-----BEG").into_bytes(), "ends within a PEM section"),
             (vec![0x30, 0x82, 0x01, 0xc3, 0x30, 0x82], "DER"),
         ] {
             std::fs::write(&tls.certificate_file, bytes).unwrap();
@@ -449,7 +456,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut tls = issue(folder.path());
         let resumes = |tls: &Tls| {
-            let config = Contents::read(tls).unwrap().server(tls).unwrap();
+            let config = PemFiles::read(tls).unwrap().server_config(tls).unwrap();
             config.session_storage.can_cache() || config.ticketer.enabled()
         };
         assert!(resumes(&tls));
@@ -458,12 +465,12 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_cut_off_or_goes_on_with_noise_is_refused() {
+    fn truncated_or_garbled_file_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let mut tls = issue(folder.path());
         tls.authorities_file = Some(folder.path().join("authorities.pem"));
         proptest!(|(file in 0..3, cut in 3_usize..700, noise in any::<[u8; 16]>())| {
-            let mut contents = Contents::read(&tls).unwrap();
+            let mut contents = PemFiles::read(&tls).unwrap();
             let bytes = match file {
                 0 => &mut contents.certificate,
                 1 => &mut contents.key,
@@ -471,7 +478,7 @@ mod tests {
             };
             bytes.truncate(bytes.len().saturating_sub(cut + 8));
             bytes.extend(&noise[..cut % 16]);
-            prop_assert!(contents.server(&tls).is_err());
+            prop_assert!(contents.server_config(&tls).is_err());
         });
     }
 }

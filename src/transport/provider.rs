@@ -7,7 +7,7 @@
 pub(crate) fn install() {
     if rustls::crypto::CryptoProvider::get_default().is_none() {
         // Another thread may have installed one meanwhile; that one does as well.
-        let _late = rustls::crypto::ring::default_provider().install_default();
+        let _already_installed = rustls::crypto::ring::default_provider().install_default();
     }
 }
 

@@ -10,58 +10,58 @@ use parking_lot::Mutex;
 use quinn::ClientConfig;
 use ring::digest;
 
-use super::endpoint::Handshakes;
+use super::endpoint::QuicConfigs;
 use super::tls::{self, Tls};
 use super::{Credentials, Error, Shared};
 use crate::time::{Clock, Timestamp};
 
 /// How often the files are looked at.
-const LOOK: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long they must stay as they are before they are used: certificate and key are replaced one after the other.
-const SETTLED: Duration = Duration::from_secs(1);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// What this node shows and demands on new connections.
 #[derive(Debug)]
-pub(super) struct Proof {
+pub(super) struct Certificates {
     /// Where it comes from, if it can change.
     files: Option<Credentials>,
-    current: Mutex<Current>,
+    current: Mutex<CertificateState>,
 }
 
 #[derive(Debug)]
-struct Current {
-    handshakes: Handshakes,
+struct CertificateState {
+    configs: QuicConfigs,
     /// When the certificate ends, if it does.
-    ends: Option<Timestamp>,
+    expiry: Option<Timestamp>,
     /// What the files held when they were read last, whether or not they could be used.
-    read: Contents,
+    fingerprint: Fingerprint,
 }
 
 /// What the certificate files hold, as a hash.
-pub(super) type Contents = Option<[u8; digest::SHA256_OUTPUT_LEN]>;
+pub(super) type Fingerprint = Option<[u8; digest::SHA256_OUTPUT_LEN]>;
 
-impl Proof {
+impl Certificates {
     pub(super) fn new(
         credentials: Credentials,
-        handshakes: Handshakes,
-        ends: Option<Timestamp>,
-        read: Contents,
+        configs: QuicConfigs,
+        expiry: Option<Timestamp>,
+        fingerprint: Fingerprint,
     ) -> Self {
         let files = matches!(credentials, Credentials::Pem { .. }).then_some(credentials);
-        Self { files, current: Mutex::new(Current { handshakes, ends, read }) }
+        Self { files, current: Mutex::new(CertificateState { configs, expiry, fingerprint }) }
     }
 
     /// What dials begin with.
     pub(super) fn client(&self) -> ClientConfig {
-        self.current.lock().handshakes.client.clone()
+        self.current.lock().configs.client.clone()
     }
 
     /// When the certificate ends, if it does.
-    pub(super) fn ends(&self) -> Option<Timestamp> {
-        self.current.lock().ends
+    pub(super) fn expiry(&self) -> Option<Timestamp> {
+        self.current.lock().expiry
     }
 
-    pub(super) const fn can_change(&self) -> bool {
+    pub(super) const fn is_reloadable(&self) -> bool {
         self.files.is_some()
     }
 }
@@ -69,15 +69,15 @@ impl Proof {
 impl Shared {
     /// Reads the certificate files, if there are any, and uses them for every connection from now on.
     pub(super) fn renew(&self, now: Timestamp) -> Result<(), Error> {
-        let Some(files) = &self.proof.files else { return Ok(()) };
-        let read = contents(files);
+        let Some(files) = &self.certificates.files else { return Ok(()) };
+        let fingerprint = hash_files(files);
         let renewed = tls::renew(files, &self.identity, now);
-        let mut current = self.proof.current.lock();
-        current.read = read;
-        let Tls { server, client, ends, .. } = renewed?;
-        current.handshakes = current.handshakes.renewed(server, client)?;
-        current.ends = ends;
-        self.endpoint.set_server_config(Some(current.handshakes.server.clone()));
+        let mut current = self.certificates.current.lock();
+        current.fingerprint = fingerprint;
+        let Tls { server, client, expiry, .. } = renewed?;
+        current.configs = current.configs.with_tls(server, client)?;
+        current.expiry = expiry;
+        self.endpoint.set_server_config(Some(current.configs.server.clone()));
         drop(current);
         tracing::info!("reloaded the certificate files; new links use them");
         Ok(())
@@ -85,7 +85,7 @@ impl Shared {
 }
 
 /// Hashes the files; none when one of them cannot be read.
-pub(super) fn contents(credentials: &Credentials) -> Contents {
+pub(super) fn hash_files(credentials: &Credentials) -> Fingerprint {
     let Credentials::Pem { certificate, key, authorities } = credentials else { return None };
     let mut hash = digest::Context::new(&digest::SHA256);
     for path in [certificate, key, authorities] {
@@ -98,35 +98,35 @@ pub(super) fn contents(credentials: &Credentials) -> Contents {
 
 /// How near the end of a certificate is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
-    Far,
-    Week,
-    Day,
-    Over,
+enum ExpiryStage {
+    Distant,
+    WithinWeek,
+    WithinDay,
+    Expired,
 }
 
-impl Stage {
-    fn of(ends: Option<Timestamp>, now: Timestamp) -> Self {
+impl ExpiryStage {
+    fn of(expiry: Option<Timestamp>, now: Timestamp) -> Self {
         const DAY: Duration = Duration::from_hours(24);
-        match ends {
-            None => Self::Far,
-            Some(ends) if now > ends => Self::Over,
-            Some(ends) if ends.since(now) <= DAY => Self::Day,
-            Some(ends) if ends.since(now) <= DAY * 7 => Self::Week,
-            Some(_) => Self::Far,
+        match expiry {
+            None => Self::Distant,
+            Some(expiry) if now > expiry => Self::Expired,
+            Some(expiry) if expiry.since(now) <= DAY => Self::WithinDay,
+            Some(expiry) if expiry.since(now) <= DAY * 7 => Self::WithinWeek,
+            Some(_) => Self::Distant,
         }
     }
 
     /// Says so once.
-    fn tell(self, ends: Option<Timestamp>, now: Timestamp) {
-        let hours = ends.map_or(0, |ends| ends.since(now).as_secs() / 3_600);
+    fn log(self, expiry: Option<Timestamp>, now: Timestamp) {
+        let hours = expiry.map_or(0, |expiry| expiry.since(now).as_secs() / 3_600);
         match self {
-            Self::Far => {}
-            Self::Week | Self::Day => tracing::warn!(
+            Self::Distant => {}
+            Self::WithinWeek | Self::WithinDay => tracing::warn!(
                 hours,
                 "the certificate of this node expires soon; replace node.certificate_file"
             ),
-            Self::Over => tracing::error!(
+            Self::Expired => tracing::error!(
                 "the certificate of this node has expired, and no new link can be made; replace node.certificate_file"
             ),
         }
@@ -135,30 +135,31 @@ impl Stage {
 
 /// Looks after the files until the transport is dropped.
 pub(super) async fn watch(shared: Weak<Shared>, clock: Clock) {
-    let (mut told, mut changed) = (Stage::Far, None);
+    let (mut logged_stage, mut changed) = (ExpiryStage::Distant, None);
     loop {
         let Some(shared) = shared.upgrade() else { return };
-        let looking = Arc::clone(&shared);
+        let state = Arc::clone(&shared);
         // Files may be on a disk that is slow.
-        let found =
-            tokio::task::spawn_blocking(move || looking.proof.files.as_ref().and_then(contents));
-        let found = found.await.unwrap_or_default();
-        if found == shared.proof.current.lock().read {
+        let latest = tokio::task::spawn_blocking(move || {
+            state.certificates.files.as_ref().and_then(hash_files)
+        });
+        let latest = latest.await.unwrap_or_default();
+        if latest == shared.certificates.current.lock().fingerprint {
             changed = None;
-        } else if changed.replace(found) == Some(found) {
+        } else if changed.replace(latest) == Some(latest) {
             changed = None;
             if let Err(error) = shared.renew(clock.now()) {
                 tracing::error!(%error, "the new certificate files cannot be used; keeping the previous certificate");
             }
         }
-        let (ends, now) = (shared.proof.ends(), clock.now());
-        let stage = Stage::of(ends, now);
-        if stage > told {
-            stage.tell(ends, now);
+        let (expiry, now) = (shared.certificates.expiry(), clock.now());
+        let stage = ExpiryStage::of(expiry, now);
+        if stage > logged_stage {
+            stage.log(expiry, now);
         }
-        told = stage;
+        logged_stage = stage;
         drop(shared);
-        tokio::time::sleep(if changed.is_some() { SETTLED } else { LOOK }).await;
+        tokio::time::sleep(if changed.is_some() { SETTLE_TIME } else { POLL_INTERVAL }).await;
     }
 }
 
@@ -167,24 +168,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_is_told_a_week_and_a_day_before_and_when_it_has_come() {
-        let ends = Timestamp::from_millis(100 * 24 * 3_600_000);
+    fn stage_changes_a_week_before_a_day_before_and_at_expiry() {
+        let expiry = Timestamp::from_millis(100 * 24 * 3_600_000);
         let stage = |hours_left: u64| {
-            Stage::of(Some(ends), Timestamp::from_millis(ends.as_millis() - hours_left * 3_600_000))
+            ExpiryStage::of(
+                Some(expiry),
+                Timestamp::from_millis(expiry.as_millis() - hours_left * 3_600_000),
+            )
         };
         for (hours, expected) in [
-            (24 * 7 + 1, Stage::Far),
-            (24 * 7, Stage::Week),
-            (25, Stage::Week),
-            (24, Stage::Day),
-            (0, Stage::Day),
+            (24 * 7 + 1, ExpiryStage::Distant),
+            (24 * 7, ExpiryStage::WithinWeek),
+            (25, ExpiryStage::WithinWeek),
+            (24, ExpiryStage::WithinDay),
+            (0, ExpiryStage::WithinDay),
         ] {
             assert_eq!(stage(hours), expected, "{hours} hours before");
         }
         assert_eq!(
-            Stage::of(Some(ends), Timestamp::from_millis(ends.as_millis() + 1)),
-            Stage::Over
+            ExpiryStage::of(Some(expiry), Timestamp::from_millis(expiry.as_millis() + 1)),
+            ExpiryStage::Expired
         );
-        assert_eq!(Stage::of(None, ends), Stage::Far);
+        assert_eq!(ExpiryStage::of(None, expiry), ExpiryStage::Distant);
     }
 }

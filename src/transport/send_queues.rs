@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::frame::FrameSender;
-use super::stream::Opening;
+use super::stream::StreamHeader;
 use super::{Error, Peer, Purpose, Shared};
 
 /// How many messages wait for one peer.
@@ -26,9 +26,9 @@ const QUEUE_MAX: usize = 64;
 /// How many peers have a queue at once.
 const QUEUES_MAX: usize = 4_096;
 /// For how long messages to a peer that could not be reached are dropped.
-const PAUSE_UNREACHABLE: Duration = Duration::from_millis(500);
+const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(500);
 /// For how long messages to a peer that refused are dropped; only an operator can change its mind.
-const PAUSE_REFUSED: Duration = Duration::from_secs(5);
+const REFUSED_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Send queues for one purpose, one to each peer that something was pushed to. They end with the transport.
 pub struct SendQueues {
@@ -63,11 +63,11 @@ impl SendQueues {
         if queues.len() >= QUEUES_MAX {
             return false;
         }
-        let (queue, waiting) = mpsc::channel(QUEUE_MAX);
-        let is_taken = queue.try_send(message).is_ok();
+        let (queue, queue_rx) = mpsc::channel(QUEUE_MAX);
+        let is_queued = queue.try_send(message).is_ok();
         queues.insert(to, queue);
-        tokio::spawn(run(Arc::clone(&self.shared), self.purpose, to, waiting));
-        is_taken
+        tokio::spawn(run(Arc::clone(&self.shared), self.purpose, to, queue_rx));
+        is_queued
     }
 }
 
@@ -76,29 +76,29 @@ async fn run(
     shared: Arc<Shared>,
     purpose: Purpose,
     to: SocketAddr,
-    mut waiting: mpsc::Receiver<Bytes>,
+    mut queue_rx: mpsc::Receiver<Bytes>,
 ) {
     let peer = Peer { id: None, address: to };
-    let opened = shared.open(&peer, Opening { purpose, is_calls: false }).await;
+    let opened = shared.open(&peer, StreamHeader { purpose, is_calls: false }).await;
     drop(shared);
-    let pause = match opened {
+    let backoff = match opened {
         // The way back stays open: it tells when the peer is gone.
-        Ok((sender, _receiver, _)) => return write(sender, &mut waiting).await,
-        Err(Error::Refused { .. }) => PAUSE_REFUSED,
+        Ok((sender, _receiver, _)) => return write(sender, &mut queue_rx).await,
+        Err(Error::Refused { .. }) => REFUSED_BACKOFF,
         Err(error) => {
             tracing::debug!(%to, class = %purpose.class, "no stream to this peer: {error}");
-            PAUSE_UNREACHABLE
+            UNREACHABLE_BACKOFF
         }
     };
-    tokio::time::sleep(pause).await;
+    tokio::time::sleep(backoff).await;
 }
 
-async fn write(mut sender: FrameSender, waiting: &mut mpsc::Receiver<Bytes>) {
+async fn write(mut sender: FrameSender, queue_rx: &mut mpsc::Receiver<Bytes>) {
     let mut messages = Vec::new();
     loop {
         tokio::select! {
             biased;
-            count = waiting.recv_many(&mut messages, QUEUE_MAX) => {
+            count = queue_rx.recv_many(&mut messages, QUEUE_MAX) => {
                 if count == 0 || sender.send_all(&mut messages).await.is_err() {
                     return;
                 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How many round trips an answer may always take. QUIC waits three probe timeouts (RFC 9000, section 10.1).
-const ROUND_TRIPS: u32 = 5;
+const TIMEOUT_ROUND_TRIPS: u32 = 5;
 
 /// The counters of a connection at one look.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,82 +32,89 @@ pub(super) enum Verdict {
     /// Nothing new.
     Wait,
     /// An answer is late. This is said once for each silence.
-    Doubt,
+    Suspect,
     Dead,
 }
 
 /// The state of one connection.
 #[derive(Debug)]
-pub(super) struct Silence {
+pub(super) struct SilenceDetector {
     idle_timeout: Duration,
-    last: Sample,
+    last_sample: Sample,
     /// The last look that found something received.
-    heard: Instant,
+    last_received: Instant,
     /// When something was sent last.
-    sent: Instant,
+    last_sent: Instant,
     /// Since when an answer is missing.
-    unanswered: Option<Instant>,
-    is_doubted: bool,
+    waiting_since: Option<Instant>,
+    is_suspect: bool,
 }
 
-impl Silence {
-    pub(super) const fn new(idle_timeout: Duration, last: Sample, now: Instant) -> Self {
-        Self { idle_timeout, last, heard: now, sent: now, unanswered: None, is_doubted: false }
+impl SilenceDetector {
+    pub(super) const fn new(idle_timeout: Duration, last_sample: Sample, now: Instant) -> Self {
+        Self {
+            idle_timeout,
+            last_sample,
+            last_received: now,
+            last_sent: now,
+            waiting_since: None,
+            is_suspect: false,
+        }
     }
 
-    fn doubt_after(&self) -> Duration {
+    fn suspect_after(&self) -> Duration {
         self.idle_timeout / 3
     }
 
     /// Takes in the counters at `now`. The look before was at `before`.
-    pub(super) fn look(&mut self, sample: Sample, before: Instant, now: Instant) -> Verdict {
-        let last = std::mem::replace(&mut self.last, sample);
+    pub(super) fn check(&mut self, sample: Sample, before: Instant, now: Instant) -> Verdict {
+        let last = std::mem::replace(&mut self.last_sample, sample);
         if sample.sent != last.sent {
-            self.sent = self.sent.max(before);
+            self.last_sent = self.last_sent.max(before);
             // A look does not tell whether the sending or the hearing came first. If an answer was missing then, QUIC asks again
             // within two looks. A quiet connection may have sent only just now.
-            let look = now.saturating_duration_since(before);
-            let was_busy = before.saturating_duration_since(self.heard) <= look;
-            self.unanswered.get_or_insert(if was_busy { self.heard } else { now });
+            let interval = now.saturating_duration_since(before);
+            let was_busy = before.saturating_duration_since(self.last_received) <= interval;
+            self.waiting_since.get_or_insert(if was_busy { self.last_received } else { now });
         }
         if sample.received != last.received {
-            (self.heard, self.unanswered, self.is_doubted) = (now, None, false);
+            (self.last_received, self.waiting_since, self.is_suspect) = (now, None, false);
         }
-        let Some(since) = self.unanswered else { return Verdict::Wait };
+        let Some(since) = self.waiting_since else { return Verdict::Wait };
         let waited = now.saturating_duration_since(since);
-        if waited >= self.idle_timeout.max(sample.round_trip.saturating_mul(ROUND_TRIPS)) {
+        if waited >= self.idle_timeout.max(sample.round_trip.saturating_mul(TIMEOUT_ROUND_TRIPS)) {
             return Verdict::Dead;
         }
-        let is_late = waited >= self.doubt_after().max(sample.round_trip.saturating_mul(2));
-        if is_late && !std::mem::replace(&mut self.is_doubted, true) {
-            return Verdict::Doubt;
+        let is_late = waited >= self.suspect_after().max(sample.round_trip.saturating_mul(2));
+        if is_late && !std::mem::replace(&mut self.is_suspect, true) {
+            return Verdict::Suspect;
         }
         Verdict::Wait
     }
 
     /// Tells whether a probe is due: `every` so often, and again and again while there is no answer.
-    pub(super) fn needs_probe(&self, every: Option<Duration>, now: Instant) -> bool {
-        let again = self.unanswered.map(|_| self.doubt_after() / 2);
-        let pause = every.into_iter().chain(again).min();
-        pause.is_some_and(|pause| now.saturating_duration_since(self.sent) >= pause)
+    pub(super) fn needs_probe(&self, period: Option<Duration>, now: Instant) -> bool {
+        let retry = self.waiting_since.map(|_| self.suspect_after() / 2);
+        let interval = period.into_iter().chain(retry).min();
+        interval.is_some_and(|interval| now.saturating_duration_since(self.last_sent) >= interval)
     }
 
     /// Notes that a probe was sent.
-    pub(super) fn probed(&mut self, now: Instant) {
-        self.sent = now;
-        self.unanswered.get_or_insert(now);
+    pub(super) fn on_probe_sent(&mut self, now: Instant) {
+        self.last_sent = now;
+        self.waiting_since.get_or_insert(now);
     }
 
     /// Notes that another connection has waited in vain for this peer. That time counts here too.
-    pub(super) fn doubt(&mut self, now: Instant) {
-        let since = now.checked_sub(self.doubt_after()).unwrap_or(now).max(self.heard);
-        self.unanswered = Some(self.unanswered.map_or(since, |own| own.min(since)));
-        self.is_doubted = true;
+    pub(super) fn suspect(&mut self, now: Instant) {
+        let since = now.checked_sub(self.suspect_after()).unwrap_or(now).max(self.last_received);
+        self.waiting_since = Some(self.waiting_since.map_or(since, |start| start.min(since)));
+        self.is_suspect = true;
     }
 
     /// Notes that this process did not run for a while, which is not the peer's silence.
-    pub(super) fn excuse(&mut self, late: Duration) {
-        self.unanswered = self.unanswered.map(|since| since + late);
+    pub(super) fn discount_stall(&mut self, stall: Duration) {
+        self.waiting_since = self.waiting_since.map(|since| since + stall);
     }
 }
 
@@ -115,74 +122,75 @@ impl Silence {
 mod tests {
     use super::*;
 
-    const LOOK: Duration = Duration::from_millis(100);
+    const TICK: Duration = Duration::from_millis(100);
 
     /// A connection that is looked at every 100 ms.
-    struct Watched {
-        silence: Silence,
+    struct Fixture {
+        silence: SilenceDetector,
         sample: Sample,
         now: Instant,
     }
 
-    impl Watched {
+    impl Fixture {
         fn quiet() -> Self {
             let (sample, now) = (Sample::default(), Instant::now());
-            let mut watched = Self { silence: Silence::new(LOOK * 15, sample, now), sample, now };
-            assert_eq!(watched.looks(100), []);
-            watched
+            let mut fixture =
+                Self { silence: SilenceDetector::new(TICK * 15, sample, now), sample, now };
+            assert_eq!(fixture.run_checks(100), []);
+            fixture
         }
 
         /// Gives what was found, with the number of its look. Ends with the connection.
-        fn looks(&mut self, count: u32) -> Vec<(u32, Verdict)> {
-            let mut found = Vec::new();
+        fn run_checks(&mut self, count: u32) -> Vec<(u32, Verdict)> {
+            let mut verdicts = Vec::new();
             for number in 1..=count {
-                self.now += LOOK;
-                match self.silence.look(self.sample, self.now - LOOK, self.now) {
+                self.now += TICK;
+                match self.silence.check(self.sample, self.now - TICK, self.now) {
                     Verdict::Wait => {}
-                    Verdict::Doubt => found.push((number, Verdict::Doubt)),
-                    Verdict::Dead => return [found, vec![(number, Verdict::Dead)]].concat(),
+                    Verdict::Suspect => verdicts.push((number, Verdict::Suspect)),
+                    Verdict::Dead => return [verdicts, vec![(number, Verdict::Dead)]].concat(),
                 }
             }
-            found
+            verdicts
         }
     }
 
     #[test]
-    fn the_timeout_begins_with_what_is_sent() {
-        let mut watched = Watched::quiet();
-        watched.sample.sent += 1;
-        assert_eq!(watched.looks(50), [(6, Verdict::Doubt), (16, Verdict::Dead)]);
+    fn timeout_starts_at_first_send() {
+        let mut fixture = Fixture::quiet();
+        fixture.sample.sent += 1;
+        assert_eq!(fixture.run_checks(50), [(6, Verdict::Suspect), (16, Verdict::Dead)]);
     }
 
     #[test]
-    fn anything_that_arrives_ends_the_doubt() {
-        let mut watched = Watched::quiet();
-        watched.silence.probed(watched.now);
-        assert_eq!(watched.looks(14), [(5, Verdict::Doubt)]);
-        assert!(watched.silence.needs_probe(None, watched.now));
-        watched.sample.received += 1;
-        assert_eq!(watched.looks(100), []);
-        assert!(!watched.silence.needs_probe(None, watched.now));
+    fn any_received_frame_clears_suspicion() {
+        let mut fixture = Fixture::quiet();
+        fixture.silence.on_probe_sent(fixture.now);
+        assert_eq!(fixture.run_checks(14), [(5, Verdict::Suspect)]);
+        assert!(fixture.silence.needs_probe(None, fixture.now));
+        fixture.sample.received += 1;
+        assert_eq!(fixture.run_checks(100), []);
+        assert!(!fixture.silence.needs_probe(None, fixture.now));
     }
 
     #[test]
-    fn the_doubt_of_another_counts_only_since_the_peer_was_heard() {
-        let mut watched = Watched::quiet();
-        watched.silence.doubt(watched.now);
-        assert_eq!(watched.looks(50), [(10, Verdict::Dead)]);
-        let mut watched = Watched::quiet();
-        watched.sample.received += 1;
-        watched.looks(1);
-        watched.silence.doubt(watched.now);
-        assert_eq!(watched.looks(50), [(15, Verdict::Dead)]);
+    fn reported_suspicion_counts_only_since_last_receive() {
+        let mut fixture = Fixture::quiet();
+        fixture.silence.suspect(fixture.now);
+        assert_eq!(fixture.run_checks(50), [(10, Verdict::Dead)]);
+        let mut fixture = Fixture::quiet();
+        fixture.sample.received += 1;
+        fixture.run_checks(1);
+        fixture.silence.suspect(fixture.now);
+        assert_eq!(fixture.run_checks(50), [(15, Verdict::Dead)]);
     }
 
     #[test]
     fn a_slow_link_and_a_stall_of_this_process_give_the_peer_more_time() {
-        let mut watched = Watched::quiet();
-        watched.sample.round_trip = LOOK * 6;
-        watched.silence.probed(watched.now);
-        watched.silence.excuse(LOOK * 2);
-        assert_eq!(watched.looks(50), [(14, Verdict::Doubt), (32, Verdict::Dead)]);
+        let mut fixture = Fixture::quiet();
+        fixture.sample.round_trip = TICK * 6;
+        fixture.silence.on_probe_sent(fixture.now);
+        fixture.silence.discount_stall(TICK * 2);
+        assert_eq!(fixture.run_checks(50), [(14, Verdict::Suspect), (32, Verdict::Dead)]);
     }
 }

@@ -20,11 +20,11 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 /// How long a sender pauses that cannot listen for space, because the process has no file descriptor left.
-const PAUSE: Duration = Duration::from_millis(1);
+const SEND_RETRY_DELAY: Duration = Duration::from_millis(1);
 
 /// A socket that is watched for arrivals alone.
 #[derive(Debug)]
-pub(super) struct QuietSocket {
+pub(super) struct ReadPolledSocket {
     socket: AsyncFd<UdpSocket>,
     state: UdpSocketState,
     /// Whether a packet has found no space, and no sender has seen space since.
@@ -35,34 +35,34 @@ pub(super) struct QuietSocket {
     deprecated,
     reason = "its successor is unsafe; a socket that is owned keeps its descriptor"
 )]
-fn watch(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>> {
+fn register(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>> {
     AsyncFd::with_interest(socket, interest)
 }
 
-impl QuietSocket {
+impl ReadPolledSocket {
     pub(super) fn new(socket: UdpSocket) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
-        let socket = watch(socket, Interest::READABLE)?;
+        let socket = register(socket, Interest::READABLE)?;
         Ok(Self { socket, state, is_full: AtomicBool::new(false) })
     }
 
     /// Waits for space to send, through a second descriptor that lives only as long.
-    async fn space(self: Arc<Self>) {
-        let second = self.socket.get_ref().try_clone();
-        let has_space = match second.and_then(|it| watch(it, Interest::WRITABLE)) {
-            Ok(second) => second.writable().await.is_ok(),
+    async fn writable(self: Arc<Self>) {
+        let duplicate = self.socket.get_ref().try_clone();
+        let has_space = match duplicate.and_then(|it| register(it, Interest::WRITABLE)) {
+            Ok(duplicate) => duplicate.writable().await.is_ok(),
             Err(_) => false,
         };
         if !has_space {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(SEND_RETRY_DELAY).await;
         }
         self.is_full.store(false, Ordering::Relaxed);
     }
 }
 
-impl AsyncUdpSocket for QuietSocket {
+impl AsyncUdpSocket for ReadPolledSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(Sender { socket: self, space: None })
+        Box::pin(WritePoller { socket: self, writable: None })
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
@@ -112,26 +112,28 @@ impl AsyncUdpSocket for QuietSocket {
 }
 
 /// One connection's wait for space to send.
-struct Sender {
-    socket: Arc<QuietSocket>,
-    space: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
+struct WritePoller {
+    socket: Arc<ReadPolledSocket>,
+    writable: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
-impl fmt::Debug for Sender {
+impl fmt::Debug for WritePoller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sender").finish_non_exhaustive()
     }
 }
 
-impl UdpPoller for Sender {
+impl UdpPoller for WritePoller {
     fn poll_writable(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { socket, space } = self.get_mut();
+        let Self { socket, writable } = self.get_mut();
         if socket.is_full.load(Ordering::Relaxed) {
             ready!(
-                space.get_or_insert_with(|| Box::pin(Arc::clone(socket).space())).poll_unpin(cx)
+                writable
+                    .get_or_insert_with(|| Box::pin(Arc::clone(socket).writable()))
+                    .poll_unpin(cx)
             );
         }
-        *space = None;
+        *writable = None;
         Poll::Ready(Ok(()))
     }
 }
@@ -144,10 +146,10 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Duration::from_secs(30);
 
-    fn socket() -> Arc<QuietSocket> {
-        Arc::new(QuietSocket::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap())
+    fn socket() -> Arc<ReadPolledSocket> {
+        Arc::new(ReadPolledSocket::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap())
     }
 
     #[tokio::test]
@@ -163,7 +165,7 @@ mod tests {
             let mut bytes = 0;
             while bytes < burst {
                 let receive = poll_fn(|cx| receiver.poll_recv(cx, &mut buffers, &mut meta));
-                let count = timeout(PATIENCE, receive).await.unwrap().unwrap();
+                let count = timeout(TIMEOUT, receive).await.unwrap().unwrap();
                 bytes += meta.iter().take(count).map(|meta| meta.len).sum::<usize>();
             }
             assert_eq!(bytes, burst);
@@ -179,8 +181,8 @@ mod tests {
             assert!(poll_fn(|cx| sender.as_mut().poll_writable(cx)).now_or_never().is_none());
         }
         for sender in &mut senders {
-            let space = poll_fn(|cx| sender.as_mut().poll_writable(cx));
-            timeout(PATIENCE, space).await.unwrap().unwrap();
+            let writable = poll_fn(|cx| sender.as_mut().poll_writable(cx));
+            timeout(TIMEOUT, writable).await.unwrap().unwrap();
         }
         assert!(!socket.is_full.load(Ordering::Relaxed));
     }

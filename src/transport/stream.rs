@@ -7,22 +7,22 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::calls::HEADER;
+use super::calls::HEADER_LEN;
 use super::frame::{FrameReceiver, FrameSender};
 use super::{Config, Error, Purpose};
 use crate::codec;
 
 /// The most bytes of a first frame.
-pub(super) const OPENING_MAX: usize = 64;
+pub(super) const HEADER_BYTES_MAX: usize = 64;
 
 /// What a stream's first frame says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Opening {
+pub(super) struct StreamHeader {
     pub(super) purpose: Purpose,
     pub(super) is_calls: bool,
 }
 
-impl Opening {
+impl StreamHeader {
     pub(super) fn encode(self) -> Bytes {
         codec::encode(&self)
     }
@@ -34,11 +34,11 @@ impl Opening {
     /// Gives the largest frame of the stream.
     pub(super) fn limit(self, config: &Config) -> usize {
         let limit = config.frame_max.of(self.purpose.class);
-        if self.is_calls { limit.saturating_add(HEADER) } else { limit }
+        if self.is_calls { limit.saturating_add(HEADER_LEN) } else { limit }
     }
 
     /// Makes the accepting side's ends of the stream.
-    pub(super) fn ends(
+    pub(super) fn into_halves(
         self,
         config: &Config,
         stream: quinn::SendStream,
@@ -54,7 +54,7 @@ impl Opening {
 }
 
 /// Gives the stream its class's place among those that wait.
-pub(super) fn prioritize(stream: &quinn::SendStream, opening: Opening) {
+pub(super) fn prioritize(stream: &quinn::SendStream, header: StreamHeader) {
     // A stream that is closed already needs no place.
-    let _closed = stream.set_priority(opening.purpose.class.priority());
+    let _closed = stream.set_priority(header.purpose.class.priority());
 }

@@ -41,7 +41,7 @@ pub(super) struct Tls {
     /// Key material that only members know and that outlives a restart.
     pub(super) material: Vec<u8>,
     /// When the first certificate of the chain ends, if one comes from a file.
-    pub(super) ends: Option<Timestamp>,
+    pub(super) expiry: Option<Timestamp>,
 }
 
 /// Derives 32 bytes for one use from key material.
@@ -66,10 +66,14 @@ fn node_name(cluster: &Label, node: NodeId) -> String {
 
 /// Makes both configurations of certificate files that have changed. Beyond what [`configure`] checks, no peer may be sure to
 /// refuse the certificate.
-pub(super) fn renew(files: &Credentials, own: &Identity, now: Timestamp) -> Result<Tls, Error> {
-    let renewed = configure(files, own, &[0; 32])?;
+pub(super) fn renew(
+    files: &Credentials,
+    identity: &Identity,
+    now: Timestamp,
+) -> Result<Tls, Error> {
+    let renewed = configure(files, identity, &[0; 32])?;
     let Credentials::Pem { certificate, .. } = files else { return Ok(renewed) };
-    if renewed.ends.is_some_and(|ends| ends < now) {
+    if renewed.expiry.is_some_and(|expiry| expiry < now) {
         return Err(Error::fatal(format!(
             "certificate file {}: it has expired",
             certificate.display()
@@ -77,21 +81,21 @@ pub(super) fn renew(files: &Credentials, own: &Identity, now: Timestamp) -> Resu
     }
     let chain = certificates(certificate)?;
     let parsed = chain.first().map(ParsedCertificate::try_from).transpose();
-    let parsed = parsed.map_err(|e| unreadable(certificate, &e))?;
-    let name = server_name(own)?;
+    let parsed = parsed.map_err(|e| file_error(certificate, &e))?;
+    let name = server_name(identity)?;
     if let Some(Err(error)) = parsed.map(|leaf| rustls::client::verify_server_name(&leaf, &name)) {
-        return Err(unreadable(certificate, &error));
+        return Err(file_error(certificate, &error));
     }
     Ok(renewed)
 }
 
 /// When a certificate ends. The engine is asked that will refuse it then: judged at the end of all time, it names the day.
-fn end(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Error> {
+fn not_after(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
-    let (nobody, last) = (RootCertStore::empty(), Duration::from_secs(u64::MAX));
-    let last = UnixTime::since_unix_epoch(last);
-    let judged = verify_server_cert_signed_by_trust_anchor(&parsed, &nobody, &[], last, &[]);
-    match judged {
+    let (no_roots, max_time) = (RootCertStore::empty(), Duration::from_secs(u64::MAX));
+    let max_time = UnixTime::since_unix_epoch(max_time);
+    let result = verify_server_cert_signed_by_trust_anchor(&parsed, &no_roots, &[], max_time, &[]);
+    match result {
         Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
             not_after,
             ..
@@ -104,27 +108,28 @@ fn end(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Error> {
 /// Makes both configurations.
 pub(super) fn configure(
     credentials: &Credentials,
-    own: &Identity,
+    identity: &Identity,
     rng_seed: &[u8; 32],
 ) -> Result<Tls, Error> {
-    let name = cluster_name(&own.cluster);
-    let (roots, chain, key, material, ends) = match credentials {
+    let name = cluster_name(&identity.cluster);
+    let (roots, chain, key, material, expiry) = match credentials {
         Credentials::Secret { current, previous } => {
-            let authority = Authority::derive(current, &own.cluster)?;
+            let authority = Authority::derive(current, &identity.cluster)?;
             let mut roots = vec![authority.certificate.clone()];
             if let Some(previous) = previous {
-                roots.push(Authority::derive(previous, &own.cluster)?.certificate);
+                roots.push(Authority::derive(previous, &identity.cluster)?.certificate);
             }
-            let (leaf, key) = authority.sign(own, &derive(rng_seed, "quorate leaf v1", b""))?;
+            let (leaf, key) =
+                authority.sign(identity, &derive(rng_seed, "quorate leaf v1", b""))?;
             (roots, vec![leaf], key, current.as_bytes().to_vec(), None)
         }
         Credentials::Pem { certificate, key, authorities } => {
-            let key = PrivateKeyDer::from_pem_file(key).map_err(|e| unreadable(key, &e))?;
+            let key = PrivateKeyDer::from_pem_file(key).map_err(|e| file_error(key, &e))?;
             let material = key.secret_der().to_vec();
             let chain = certificates(certificate)?;
-            let ends = chain.iter().map(end).collect::<Result<Vec<_>, _>>();
-            let ends = ends.map_err(|e| unreadable(certificate, &e))?.into_iter().min();
-            (certificates(authorities)?, chain, key, material, ends)
+            let expiry = chain.iter().map(not_after).collect::<Result<Vec<_>, _>>();
+            let expiry = expiry.map_err(|e| file_error(certificate, &e))?.into_iter().min();
+            (certificates(authorities)?, chain, key, material, expiry)
         }
     };
     let mut store = RootCertStore::empty();
@@ -132,51 +137,51 @@ pub(super) fn configure(
         store.add(root).map_err(|e| Error::fatal(format!("unusable authority: {e}")))?;
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = Arc::new(PeerVerifier::new(Arc::new(store), &provider, server_name(own)?)?);
+    let verifier = Arc::new(PeerVerifier::new(Arc::new(store), &provider, server_name(identity)?)?);
 
-    let wrong = |e: rustls::Error| Error::fatal(format!("unusable certificate or key: {e}"));
+    let invalid = |e: rustls::Error| Error::fatal(format!("unusable certificate or key: {e}"));
     let versions = &[&rustls::version::TLS13];
     let mut server = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions)
-        .map_err(wrong)?
+        .map_err(invalid)?
         .with_client_cert_verifier(Arc::<PeerVerifier>::clone(&verifier))
         .with_single_cert(chain.clone(), key.clone_key())
-        .map_err(wrong)?;
+        .map_err(invalid)?;
     server.alpn_protocols = vec![ALPN.to_vec()];
     server.send_tls13_tickets = 0;
     server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
     let mut client = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
-        .map_err(wrong)?
+        .map_err(invalid)?
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_client_auth_cert(chain, key)
-        .map_err(wrong)?;
+        .map_err(invalid)?;
     client.alpn_protocols = vec![ALPN.to_vec()];
     client.resumption = rustls::client::Resumption::disabled();
-    Ok(Tls { server, client, name, material, ends })
+    Ok(Tls { server, client, name, material, expiry })
 }
 
-fn server_name(own: &Identity) -> Result<ServerName<'static>, Error> {
-    ServerName::try_from(cluster_name(&own.cluster))
-        .map_err(|e| Error::fatal(format!("cluster name '{}': {e}", own.cluster)))
+fn server_name(identity: &Identity) -> Result<ServerName<'static>, Error> {
+    ServerName::try_from(cluster_name(&identity.cluster))
+        .map_err(|e| Error::fatal(format!("cluster name '{}': {e}", identity.cluster)))
 }
 
-fn unreadable(path: &Path, error: &dyn std::error::Error) -> Error {
+fn file_error(path: &Path, error: &dyn std::error::Error) -> Error {
     Error::fatal(format!("certificate file {}: {error}", path.display()))
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let found: Result<Vec<_>, _> =
-        CertificateDer::pem_file_iter(path).map_err(|e| unreadable(path, &e))?.collect();
-    let found = found.map_err(|e| unreadable(path, &e))?;
-    if found.is_empty() {
+    let chain: Result<Vec<_>, _> =
+        CertificateDer::pem_file_iter(path).map_err(|e| file_error(path, &e))?.collect();
+    let chain = chain.map_err(|e| file_error(path, &e))?;
+    if chain.is_empty() {
         return Err(Error::fatal(format!(
             "certificate file {}: no certificate in it",
             path.display()
         )));
     }
-    Ok(found)
+    Ok(chain)
 }
 
 /// The authority that a secret stands for.
@@ -190,38 +195,39 @@ impl Authority {
         let seed = derive(secret.as_bytes(), "quorate authority v1", cluster.as_str().as_bytes());
         let key = key_pair(&seed)?;
         let mut params = CertificateParams::default();
-        params.distinguished_name = named(&format!("quorate {cluster}"));
+        params.distinguished_name = distinguished_name(&format!("quorate {cluster}"));
         params.serial_number = Some(SerialNumber::from_slice(&[1]));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-        let certificate = params.self_signed(&key).map_err(unsigned)?.der().clone();
+        let certificate = params.self_signed(&key).map_err(signing_error)?.der().clone();
         Ok(Self { certificate, issuer: Issuer::new(params, key) })
     }
 
     fn sign(
         &self,
-        own: &Identity,
+        identity: &Identity,
         seed: &[u8; 32],
     ) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), Error> {
         let key = key_pair(seed)?;
-        let names = vec![cluster_name(&own.cluster), node_name(&own.cluster, own.node)];
-        let mut params = CertificateParams::new(names).map_err(unsigned)?;
-        params.distinguished_name = named(&format!("node {}", own.node));
+        let names =
+            vec![cluster_name(&identity.cluster), node_name(&identity.cluster, identity.node)];
+        let mut params = CertificateParams::new(names).map_err(signing_error)?;
+        params.distinguished_name = distinguished_name(&format!("node {}", identity.node));
         params.serial_number =
-            Some(SerialNumber::from_slice(&own.node.as_u64().saturating_add(2).to_be_bytes()));
+            Some(SerialNumber::from_slice(&identity.node.as_u64().saturating_add(2).to_be_bytes()));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let leaf = params.signed_by(&key, &self.issuer).map_err(unsigned)?.der().clone();
+        let leaf = params.signed_by(&key, &self.issuer).map_err(signing_error)?.der().clone();
         Ok((leaf, PrivatePkcs8KeyDer::from(key.serialize_der()).into()))
     }
 }
 
-fn unsigned(error: rcgen::Error) -> Error {
+fn signing_error(error: rcgen::Error) -> Error {
     Error::fatal(format!("cannot derive a certificate: {error}"))
 }
 
-fn named(common_name: &str) -> DistinguishedName {
+fn distinguished_name(common_name: &str) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, common_name);
     name
@@ -234,7 +240,7 @@ fn key_pair(seed: &[u8; 32]) -> Result<KeyPair, Error> {
         0x20,
     ];
     let document = [&PREFIX[..], seed].concat();
-    KeyPair::try_from(&PrivatePkcs8KeyDer::from(document)).map_err(unsigned)
+    KeyPair::try_from(&PrivatePkcs8KeyDer::from(document)).map_err(signing_error)
 }
 
 #[cfg(test)]
@@ -255,7 +261,7 @@ mod tests {
 
     #[test]
     fn missing_certificate_files_are_named() {
-        let own = Identity {
+        let identity = Identity {
             cluster: "game".parse().unwrap(),
             node: NodeId::from_random(1),
             name: String::new(),
@@ -267,7 +273,7 @@ mod tests {
             key: "nowhere/node.key".into(),
             authorities: "nowhere/ca.pem".into(),
         };
-        let Err(error) = configure(&credentials, &own, &[0; 32]) else { panic!("must fail") };
+        let Err(error) = configure(&credentials, &identity, &[0; 32]) else { panic!("must fail") };
         assert!(error.to_string().contains("nowhere/node.key"), "{error}");
     }
 }

@@ -22,8 +22,8 @@ use super::Error;
 /// Judges peers of one cluster.
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
-    dialled: Arc<WebPkiServerVerifier>,
-    diallers: Arc<dyn ClientCertVerifier>,
+    server: Arc<WebPkiServerVerifier>,
+    client: Arc<dyn ClientCertVerifier>,
     name: ServerName<'static>,
 }
 
@@ -45,19 +45,19 @@ impl PeerVerifier {
         provider: &Arc<CryptoProvider>,
         name: ServerName<'static>,
     ) -> Result<Self, Error> {
-        let dialled =
+        let server =
             WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider));
-        let diallers = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider));
-        let wrong = |e| Error::fatal(format!("unusable authorities: {e}"));
+        let client = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider));
+        let invalid = |e| Error::fatal(format!("unusable authorities: {e}"));
         Ok(Self {
-            dialled: dialled.build().map_err(wrong)?,
-            diallers: diallers.build().map_err(wrong)?,
+            server: server.build().map_err(invalid)?,
+            client: client.build().map_err(invalid)?,
             name,
         })
     }
 
     /// Says why a certificate was refused: another cluster, another secret, or what rustls said.
-    fn explained(&self, certificate: &CertificateDer<'_>, error: rustls::Error) -> rustls::Error {
+    fn explain(&self, certificate: &CertificateDer<'_>, error: rustls::Error) -> rustls::Error {
         let verdict = match (&error, self.check_name(certificate)) {
             (_, Err(presented)) => format!(
                 "a peer of another cluster: its certificate is for {presented}, not for '{}'",
@@ -131,12 +131,12 @@ impl ServerCertVerifier for PeerVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.dialled
+        self.server
             .verify_server_cert(end_entity, intermediates, &self.name, ocsp_response, now)
-            .map_err(|e| self.explained(end_entity, e))
+            .map_err(|e| self.explain(end_entity, e))
     }
 
-    signatures_by!(dialled);
+    signatures_by!(server);
 }
 
 impl ClientCertVerifier for PeerVerifier {
@@ -152,14 +152,14 @@ impl ClientCertVerifier for PeerVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         let verified = self
-            .diallers
+            .client
             .verify_client_cert(end_entity, intermediates, now)
-            .map_err(|e| self.explained(end_entity, e))?;
+            .map_err(|e| self.explain(end_entity, e))?;
         match self.check_name(end_entity) {
             Ok(()) => Ok(verified),
-            Err(_) => Err(self.explained(end_entity, CertificateError::NotValidForName.into())),
+            Err(_) => Err(self.explain(end_entity, CertificateError::NotValidForName.into())),
         }
     }
 
-    signatures_by!(diallers);
+    signatures_by!(client);
 }

@@ -11,11 +11,11 @@ pub(super) const WINDOW: usize = 64 * 1024;
 pub(super) const DATA_MAX: usize = 16 * 1024;
 
 /// The number of a stream, which the dialling end chooses, and what is told of it.
-pub(super) type Frame = (u64, Word);
+pub(super) type Frame = (u64, Message);
 
 /// What is told of a stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Word {
+pub(super) enum Message {
     /// The dialling end asks for a service.
     Open(Bytes),
     /// The service has the stream.
@@ -39,16 +39,17 @@ mod tests {
 
     #[test]
     fn the_bytes_of_frames_never_change() {
-        let words = [
-            Word::Open("s".into()),
-            Word::Accept,
-            Word::Refuse("r".into()),
-            Word::Data("d".into()),
-            Word::Credit(9),
-            Word::End,
-            Word::Close,
+        let messages = [
+            Message::Open("s".into()),
+            Message::Accept,
+            Message::Refuse("r".into()),
+            Message::Data("d".into()),
+            Message::Credit(9),
+            Message::End,
+            Message::Close,
         ];
-        let bytes: Vec<u8> = words.into_iter().flat_map(|it| codec::encode(&(7_u64, it))).collect();
+        let bytes: Vec<u8> =
+            messages.into_iter().flat_map(|it| codec::encode(&(7_u64, it))).collect();
         let golden = b"\x01\x07\x00\x01s\x01\x07\x01\x01\x07\x02\x01r\x01\x07\x03\x01d\x01\x07\x04\x09\x01\x07\x05\x01\x07\x06";
         assert_eq!(bytes, golden);
     }

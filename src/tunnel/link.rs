@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use tokio::io::ReadBuf;
 use tokio::sync::{Notify, watch};
 
-use super::frame::{DATA_MAX, Frame, WINDOW, Word};
-use super::{ByteStream, Error, SERVICE_MAX, Services};
+use super::frame::{DATA_MAX, Frame, Message, WINDOW};
+use super::{ByteStream, Error, SERVICE_LEN_MAX, Services};
 use crate::codec;
 use crate::ids::NodeId;
 use crate::transport::{FrameReceiver, FrameSender};
@@ -28,7 +28,7 @@ const BATCH_MAX: usize = 64 * 1024;
 
 /// How far one direction of a stream has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum EndState {
     #[default]
     Open,
     /// No more bytes follow.
@@ -38,60 +38,64 @@ enum Stage {
 }
 
 #[derive(Debug, Default)]
-struct Channel {
+struct StreamState {
     /// The other end's answer to the opening.
-    answer: Option<Result<(), String>>,
+    open_result: Option<Result<(), String>>,
     inbox: BytesMut,
     /// Bytes that were read, for which the other end has no credit yet.
-    owed: usize,
+    credit_owed: usize,
     outbox: BytesMut,
     /// Bytes that were written, and whose credit has not come back.
-    spent: usize,
-    own: Stage,
+    window_used: usize,
+    local: EndState,
     /// What the other end was told of `own`.
-    told: Stage,
-    other: Stage,
-    has_turn: bool,
+    local_sent: EndState,
+    remote: EndState,
+    is_queued: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
-impl Channel {
+impl StreamState {
     fn wake(&mut self) {
         self.reader.take().into_iter().chain(self.writer.take()).for_each(Waker::wake);
     }
 
     /// What it has to send next.
-    fn next_word(&mut self) -> Option<Word> {
-        if self.owed >= WINDOW / 2 {
-            return u32::try_from(std::mem::take(&mut self.owed)).ok().map(Word::Credit);
+    fn next_message(&mut self) -> Option<Message> {
+        if self.credit_owed >= WINDOW / 2 {
+            return u32::try_from(std::mem::take(&mut self.credit_owed)).ok().map(Message::Credit);
         }
         if self.outbox.len() > DATA_MAX {
-            return Some(Word::Data(self.outbox.split_to(DATA_MAX).freeze()));
+            return Some(Message::Data(self.outbox.split_to(DATA_MAX).freeze()));
         }
         if !self.outbox.is_empty() {
-            return Some(Word::Data(std::mem::take(&mut self.outbox).freeze()));
+            return Some(Message::Data(std::mem::take(&mut self.outbox).freeze()));
         }
-        let is_news = std::mem::replace(&mut self.told, self.own) != self.own;
-        is_news.then_some(if self.own == Stage::Closed { Word::Close } else { Word::End })
+        let has_changed = std::mem::replace(&mut self.local_sent, self.local) != self.local;
+        has_changed.then_some(if self.local == EndState::Closed {
+            Message::Close
+        } else {
+            Message::End
+        })
     }
 
-    fn take(&mut self, word: Word) -> Result<(), &'static str> {
-        match word {
-            Word::Open(_) => return Err("opened a stream against the rules"),
-            Word::Accept => self.answer = Some(Ok(())),
-            Word::Refuse(why) => self.answer = Some(Err(why)),
-            Word::Data(bytes) if self.inbox.len() + self.owed + bytes.len() > WINDOW => {
+    fn handle(&mut self, message: Message) -> Result<(), &'static str> {
+        match message {
+            Message::Open(_) => return Err("opened a stream against the rules"),
+            Message::Accept => self.open_result = Some(Ok(())),
+            Message::Refuse(reason) => self.open_result = Some(Err(reason)),
+            Message::Data(bytes) if self.inbox.len() + self.credit_owed + bytes.len() > WINDOW => {
                 return Err("sent more than its credit");
             }
-            Word::Data(bytes) => self.inbox.extend_from_slice(&bytes),
-            Word::Credit(bytes) => {
-                let sent = self.spent - self.outbox.len();
+            Message::Data(bytes) => self.inbox.extend_from_slice(&bytes),
+            Message::Credit(bytes) => {
+                let sent = self.window_used - self.outbox.len();
                 let bytes = usize::try_from(bytes).ok().filter(|bytes| *bytes <= sent);
-                self.spent -= bytes.ok_or("gave credit for bytes that were not sent")?;
+                self.window_used -= bytes.ok_or("gave credit for bytes that were not sent")?;
             }
-            Word::End => self.other = self.other.max(Stage::Ended),
-            Word::Close => self.other = Stage::Closed,
+            Message::End => self.remote = self.remote.max(EndState::Ended),
+            Message::Close => self.remote = EndState::Closed,
         }
         self.wake();
         Ok(())
@@ -99,13 +103,13 @@ impl Channel {
 }
 
 #[derive(Debug, Default)]
-struct Table {
-    channels: BTreeMap<u64, Channel>,
-    last: u64,
+struct StreamTable {
+    streams: BTreeMap<u64, StreamState>,
+    last_id: u64,
     /// Openings and their answers, which go first.
-    greetings: Vec<Frame>,
+    handshakes: Vec<Frame>,
     /// The streams that may have something to send.
-    turns: VecDeque<u64>,
+    send_queue: VecDeque<u64>,
 }
 
 /// One end of a link.
@@ -113,15 +117,15 @@ struct Table {
 pub(super) struct Link {
     /// The node at the other end.
     pub(super) node: NodeId,
-    table: Mutex<Table>,
-    has_news: Notify,
+    table: Mutex<StreamTable>,
+    send_ready: Notify,
     failure: watch::Sender<Option<String>>,
 }
 
 impl Link {
     pub(super) fn new(node: NodeId) -> Self {
         let (table, failure) = (Mutex::default(), watch::Sender::new(None));
-        Self { node, table, has_news: Notify::new(), failure }
+        Self { node, table, send_ready: Notify::new(), failure }
     }
 
     pub(super) fn is_up(&self) -> bool {
@@ -129,30 +133,31 @@ impl Link {
     }
 
     /// Breaks all its streams. What has arrived can still be read.
-    pub(super) fn fail(&self, why: &str) {
+    pub(super) fn fail(&self, reason: &str) {
         if self.is_up() {
-            let text = format!("the stream to node {} broke: {why}", self.node);
+            let text = format!("the stream to node {} broke: {reason}", self.node);
             self.failure.send_replace(Some(text));
         }
-        self.table.lock().channels.values_mut().for_each(Channel::wake);
+        self.table.lock().streams.values_mut().for_each(StreamState::wake);
     }
 
-    fn check(&self) -> io::Result<()> {
+    fn check_up(&self) -> io::Result<()> {
         let broken =
-            |why: &String| Err(io::Error::new(io::ErrorKind::ConnectionReset, why.clone()));
+            |reason: &String| Err(io::Error::new(io::ErrorKind::ConnectionReset, reason.clone()));
         self.failure.borrow().as_ref().map_or(Ok(()), broken)
     }
 
     /// Works on a stream, and gives it a turn if it has something to send afterwards.
-    fn with<R>(&self, id: u64, work: impl FnOnce(&mut Channel) -> R) -> R {
+    fn with_stream<R>(&self, id: u64, f: impl FnOnce(&mut StreamState) -> R) -> R {
         let table = &mut *self.table.lock();
-        let channel = table.channels.get_mut(&id).expect("a channel outlives its stream");
-        let result = work(channel);
-        let has_news =
-            channel.owed >= WINDOW / 2 || !channel.outbox.is_empty() || channel.own != channel.told;
-        if has_news && !std::mem::replace(&mut channel.has_turn, true) {
-            table.turns.push_back(id);
-            self.has_news.notify_one();
+        let state = table.streams.get_mut(&id).expect("a channel outlives its stream");
+        let result = f(state);
+        let has_output = state.credit_owed >= WINDOW / 2
+            || !state.outbox.is_empty()
+            || state.local != state.local_sent;
+        if has_output && !std::mem::replace(&mut state.is_queued, true) {
+            table.send_queue.push_back(id);
+            self.send_ready.notify_one();
         }
         result
     }
@@ -160,51 +165,52 @@ impl Link {
     pub(super) async fn open(self: Arc<Self>, service: Bytes) -> Result<ByteStream, Error> {
         let id = {
             let mut table = self.table.lock();
-            if table.channels.len() >= STREAMS_MAX {
+            if table.streams.len() >= STREAMS_MAX {
                 let text = format!("{STREAMS_MAX} streams to node {} are open already", self.node);
                 return Err(Error::Refused(text));
             }
-            table.last += 1;
-            let id = table.last;
-            table.channels.insert(id, Channel::default());
-            table.greetings.push((id, Word::Open(service)));
+            table.last_id += 1;
+            let id = table.last_id;
+            table.streams.insert(id, StreamState::default());
+            table.handshakes.push((id, Message::Open(service)));
             id
         };
-        self.has_news.notify_one();
+        self.send_ready.notify_one();
         let stream = ByteStream::new(Arc::clone(&self), id);
-        let refused = |why| Error::Refused(format!("node {} refuses the stream: {why}", self.node));
-        let answered = poll_fn(|context| {
-            self.with(id, |channel| {
-                if let Some(answer) = channel.answer.take() {
+        let refused =
+            |reason| Error::Refused(format!("node {} refuses the stream: {reason}", self.node));
+        let reply = poll_fn(|context| {
+            self.with_stream(id, |state| {
+                if let Some(answer) = state.open_result.take() {
                     return Poll::Ready(answer.map_err(refused));
                 }
-                self.check().map_err(|error| Error::Unreachable(error.to_string()))?;
-                channel.reader = Some(context.waker().clone());
+                self.check_up().map_err(|error| Error::Unreachable(error.to_string()))?;
+                state.reader = Some(context.waker().clone());
                 Poll::Pending
             })
         });
-        answered.await.map(|()| stream)
+        reply.await.map(|()| stream)
     }
 
     pub(super) fn read(
         &self,
         id: u64,
         context: &Context<'_>,
-        into: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.with(id, |channel| {
-            if channel.inbox.is_empty() && channel.other == Stage::Open {
-                self.check()?;
-                channel.reader = Some(context.waker().clone());
+        self.with_stream(id, |state| {
+            if state.inbox.is_empty() && state.remote == EndState::Open {
+                self.check_up()?;
+                state.reader = Some(context.waker().clone());
                 return Poll::Pending;
             }
-            let count = channel.inbox.len().min(into.remaining());
-            into.put_slice(&channel.inbox[..count]);
-            channel.inbox.advance(count);
-            channel.owed += count;
-            if channel.inbox.is_empty() {
+            let count = state.inbox.len().min(buf.remaining());
+            buf.put_slice(&state.inbox[..count]);
+            state.inbox.advance(count);
+            state.credit_owed += count;
+            if state.inbox.is_empty() {
                 // An idle stream holds no buffer.
-                channel.inbox = BytesMut::new();
+                state.inbox = BytesMut::new();
             }
             Poll::Ready(Ok(()))
         })
@@ -216,88 +222,90 @@ impl Link {
         context: &Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.with(id, |channel| {
-            self.check()?;
-            if channel.own != Stage::Open || channel.other == Stage::Closed {
+        self.with_stream(id, |state| {
+            self.check_up()?;
+            if state.local != EndState::Open || state.remote == EndState::Closed {
                 let text = format!("the stream to node {} is closed", self.node);
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::BrokenPipe, text)));
             }
-            let count = bytes.len().min(WINDOW - channel.spent);
+            let count = bytes.len().min(WINDOW - state.window_used);
             if count == 0 && !bytes.is_empty() {
-                channel.writer = Some(context.waker().clone());
+                state.writer = Some(context.waker().clone());
                 return Poll::Pending;
             }
-            channel.outbox.extend_from_slice(&bytes[..count]);
-            channel.spent += count;
+            state.outbox.extend_from_slice(&bytes[..count]);
+            state.window_used += count;
             Poll::Ready(Ok(count))
         })
     }
 
     /// Sends the end of a stream behind its bytes. A stream that is closed is forgotten then.
     pub(super) fn end(&self, id: u64, is_closed: bool) {
-        self.with(id, |channel| channel.own = if is_closed { Stage::Closed } else { Stage::Ended });
+        self.with_stream(id, |state| {
+            state.local = if is_closed { EndState::Closed } else { EndState::Ended }
+        });
     }
 
     /// Waits for frames to send. The streams take turns.
     async fn outgoing(&self) -> Vec<Frame> {
         loop {
-            let frames = self.take_turns();
+            let frames = self.next_batch();
             if !frames.is_empty() {
                 return frames;
             }
-            self.has_news.notified().await;
+            self.send_ready.notified().await;
         }
     }
 
-    fn take_turns(&self) -> Vec<Frame> {
+    fn next_batch(&self) -> Vec<Frame> {
         let table = &mut *self.table.lock();
-        let (mut frames, mut size) = (std::mem::take(&mut table.greetings), 0);
+        let (mut frames, mut size) = (std::mem::take(&mut table.handshakes), 0);
         while size < BATCH_MAX
-            && let Some(id) = table.turns.pop_front()
+            && let Some(id) = table.send_queue.pop_front()
         {
-            let Some(channel) = table.channels.get_mut(&id) else { continue };
-            let Some(word) = channel.next_word() else {
-                channel.has_turn = false;
+            let Some(state) = table.streams.get_mut(&id) else { continue };
+            let Some(message) = state.next_message() else {
+                state.is_queued = false;
                 continue;
             };
-            size += if let Word::Data(bytes) = &word { bytes.len() } else { 1 };
-            if word == Word::Close {
-                table.channels.remove(&id);
+            size += if let Message::Data(bytes) = &message { bytes.len() } else { 1 };
+            if message == Message::Close {
+                table.streams.remove(&id);
             } else {
-                table.turns.push_back(id);
+                table.send_queue.push_back(id);
             }
-            frames.push((id, word));
+            frames.push((id, message));
         }
         frames
     }
 
     /// Takes in a frame. Only the end that was dialled has `services`.
-    fn take(
+    fn handle_frame(
         self: &Arc<Self>,
-        (id, word): Frame,
+        (id, message): Frame,
         services: Option<&Services>,
     ) -> Result<(), &'static str> {
         let mut table = self.table.lock();
-        if let Some(channel) = table.channels.get_mut(&id) {
-            return channel.take(word);
+        if let Some(state) = table.streams.get_mut(&id) {
+            return state.handle(message);
         }
         // Other frames were on their way when the stream was closed here.
-        let Word::Open(service) = word else { return Ok(()) };
-        let is_sound = service.len() <= SERVICE_MAX && table.greetings.len() < 2 * STREAMS_MAX;
-        let services = services.filter(|_| is_sound).ok_or("opened a stream against the rules")?;
-        let place = match table.channels.len() < STREAMS_MAX {
+        let Message::Open(service) = message else { return Ok(()) };
+        let is_valid = service.len() <= SERVICE_LEN_MAX && table.handshakes.len() < 2 * STREAMS_MAX;
+        let services = services.filter(|_| is_valid).ok_or("opened a stream against the rules")?;
+        let permit = match table.streams.len() < STREAMS_MAX {
             true => services.reserve(&service),
             false => Err(format!("{STREAMS_MAX} streams are open already")),
         };
-        self.has_news.notify_one();
-        match place {
-            Ok(place) => {
-                table.channels.insert(id, Channel::default());
-                table.greetings.push((id, Word::Accept));
+        self.send_ready.notify_one();
+        match permit {
+            Ok(permit) => {
+                table.streams.insert(id, StreamState::default());
+                table.handshakes.push((id, Message::Accept));
                 drop(table);
-                place.send(ByteStream::new(Arc::clone(self), id));
+                permit.send(ByteStream::new(Arc::clone(self), id));
             }
-            Err(why) => table.greetings.push((id, Word::Refuse(why))),
+            Err(reason) => table.handshakes.push((id, Message::Refuse(reason))),
         }
         Ok(())
     }
@@ -329,37 +337,40 @@ impl Link {
                     Ok(None) => Err("ended the link"),
                     Err(error) => return error.to_string(),
                 };
-                if let Err(what) = frame.and_then(|frame| self.take(frame, services.as_deref())) {
-                    return format!("the other node {what}");
+                if let Err(violation) =
+                    frame.and_then(|frame| self.handle_frame(frame, services.as_deref()))
+                {
+                    return format!("the other node {violation}");
                 }
             }
         };
         tokio::select! {
             biased;
             () = self.failed() => {}
-            why = receiving => self.fail(&why),
-            why = sending => self.fail(&why),
+            reason = receiving => self.fail(&reason),
+            reason = sending => self.fail(&reason),
         }
     }
 }
 
 /// Carries frames between two ends in this process, until one of them fails.
-pub(super) async fn run_here(near: Arc<Link>, far: Arc<Link>, services: Arc<Services>) {
-    let why = loop {
+pub(super) async fn run_loopback(near: Arc<Link>, far: Arc<Link>, services: Arc<Services>) {
+    let reason = loop {
         let (frames, to) = tokio::select! {
             biased;
             () = near.failed() => break "this node has ended it",
             frames = near.outgoing() => (frames, &far),
             frames = far.outgoing() => (frames, &near),
         };
-        if let Err(what) = frames.into_iter().try_for_each(|frame| to.take(frame, Some(&services)))
+        if let Err(violation) =
+            frames.into_iter().try_for_each(|frame| to.handle_frame(frame, Some(&services)))
         {
-            break what;
+            break violation;
         }
         tokio::task::yield_now().await;
     };
-    near.fail(why);
-    far.fail(why);
+    near.fail(reason);
+    far.fail(reason);
 }
 
 #[cfg(test)]
@@ -367,20 +378,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_that_breaks_the_rules_is_found_out() {
+    fn protocol_violations_are_detected() {
         let link = Arc::new(Link::new(NodeId::from_random(1)));
         let (services, (listener, _inbox)) = (Services::default(), tokio::sync::mpsc::channel(1));
         services.0.lock().insert("s".into(), listener);
-        let take = |id, word| link.take((id, word), Some(&services));
-        let data = |size| Word::Data(vec![0; size].into());
-        assert!(link.take((1, Word::Open("s".into())), None).is_err(), "only the dialler opens");
-        assert_eq!(take(1, Word::Open("s".into())), Ok(()));
-        assert!(take(1, Word::Open("s".into())).is_err(), "twice");
-        assert_eq!(take(1, data(WINDOW)), Ok(()));
-        assert!(take(1, data(1)).is_err(), "beyond the window");
-        assert!(take(1, Word::Credit(1)).is_err(), "credit for nothing");
-        assert_eq!(take(2, data(WINDOW)), Ok(()), "for a stream that is gone");
-        let mut flood = (2..).take(3 * STREAMS_MAX).map(|id| take(id, Word::Open("s".into())));
-        assert!(flood.any(|taken| taken.is_err()), "refusals that nobody reads");
+        let handle = |id, message| link.handle_frame((id, message), Some(&services));
+        let data = |size| Message::Data(vec![0; size].into());
+        assert!(
+            link.handle_frame((1, Message::Open("s".into())), None).is_err(),
+            "only the dialler opens"
+        );
+        assert_eq!(handle(1, Message::Open("s".into())), Ok(()));
+        assert!(handle(1, Message::Open("s".into())).is_err(), "twice");
+        assert_eq!(handle(1, data(WINDOW)), Ok(()));
+        assert!(handle(1, data(1)).is_err(), "beyond the window");
+        assert!(handle(1, Message::Credit(1)).is_err(), "credit for nothing");
+        assert_eq!(handle(2, data(WINDOW)), Ok(()), "for a stream that is gone");
+        let mut flood = (2..).take(3 * STREAMS_MAX).map(|id| handle(id, Message::Open("s".into())));
+        assert!(flood.any(|result| result.is_err()), "refusals that nobody reads");
     }
 }

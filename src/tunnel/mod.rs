@@ -28,11 +28,11 @@ use crate::ids::{FormationId, GroupId, NodeId};
 use crate::transport::{self, Class, Inbound, Peer, Purpose, Transport};
 
 /// The longest name of a service, in bytes.
-const SERVICE_MAX: usize = 255;
+const SERVICE_LEN_MAX: usize = 255;
 /// How many streams may wait for [`Listener::accept`].
 const BACKLOG_MAX: usize = 4096;
 /// How long another node may take to accept or refuse a stream.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why there is no stream, or no listener.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -79,29 +79,29 @@ impl Services {
         let name = || String::from_utf8_lossy(service);
         let listener = self.0.lock().get(service).cloned();
         let listener = listener.ok_or_else(|| format!("nobody listens to '{}'", name()))?;
-        let place = listener.try_reserve_owned();
-        place.map_err(|_| format!("{BACKLOG_MAX} streams wait for '{}' already", name()))
+        let permit = listener.try_reserve_owned();
+        permit.map_err(|_| format!("{BACKLOG_MAX} streams wait for '{}' already", name()))
     }
 }
 
 /// The link that this node has dialled to another one. Locked while it is dialled.
-type Dialled = Arc<tokio::sync::Mutex<Weak<Link>>>;
+type OutboundLink = Arc<tokio::sync::Mutex<Weak<Link>>>;
 
 /// The byte streams of one node.
 #[derive(Debug)]
 pub(crate) struct Tunnels {
     transport: Transport,
     services: Arc<Services>,
-    dialled: Mutex<BTreeMap<NodeId, Dialled>>,
+    outbound: Mutex<BTreeMap<NodeId, OutboundLink>>,
     /// The links in both directions. Each lives as long as its task or one of its streams.
     links: Mutex<Vec<Weak<Link>>>,
 }
 
 fn check_service(service: &[u8]) -> Result<Bytes, Error> {
     let size = service.len();
-    if size > SERVICE_MAX {
+    if size > SERVICE_LEN_MAX {
         let text =
-            format!("a service name of {size} bytes exceeds the limit of {SERVICE_MAX} bytes");
+            format!("a service name of {size} bytes exceeds the limit of {SERVICE_LEN_MAX} bytes");
         return Err(Error::Refused(text));
     }
     Ok(Bytes::copy_from_slice(service))
@@ -109,8 +109,8 @@ fn check_service(service: &[u8]) -> Result<Bytes, Error> {
 
 impl Tunnels {
     pub(crate) fn new(transport: Transport) -> Self {
-        let (dialled, links) = (Mutex::default(), Mutex::default());
-        Self { transport, services: Arc::default(), dialled, links }
+        let (outbound, links) = (Mutex::default(), Mutex::default());
+        Self { transport, services: Arc::default(), outbound, links }
     }
 
     pub(crate) fn listen(&self, service: &[u8]) -> Result<Listener, Error> {
@@ -133,19 +133,20 @@ impl Tunnels {
     ) -> Result<ByteStream, Error> {
         let service = check_service(service)?;
         let connect = async { self.link_to(node, peer).await?.open(service).await };
-        let late = |_| Error::Unreachable(format!("node {node} did not answer in {CONNECT_MAX:?}"));
-        timeout(CONNECT_MAX, connect).await.map_err(late)?
+        let timed_out =
+            |_| Error::Unreachable(format!("node {node} did not answer in {CONNECT_TIMEOUT:?}"));
+        timeout(CONNECT_TIMEOUT, connect).await.map_err(timed_out)?
     }
 
     async fn link_to(&self, node: NodeId, peer: &Peer) -> Result<Arc<Link>, Error> {
-        let dialled = Arc::clone(self.dialled.lock().entry(node).or_default());
-        let mut dialled = dialled.lock().await;
-        if let Some(link) = dialled.upgrade().filter(|link| link.is_up()) {
+        let outbound = Arc::clone(self.outbound.lock().entry(node).or_default());
+        let mut outbound = outbound.lock().await;
+        if let Some(link) = outbound.upgrade().filter(|link| link.is_up()) {
             return Ok(link);
         }
         let link = if node == self.transport.identity().node {
             let (near, far) = (self.new_link(node), self.new_link(node));
-            tokio::spawn(link::run_here(Arc::clone(&near), far, Arc::clone(&self.services)));
+            tokio::spawn(link::run_loopback(Arc::clone(&near), far, Arc::clone(&self.services)));
             near
         } else {
             let (group, formation) = (GroupId::default(), FormationId::NONE);
@@ -163,7 +164,7 @@ impl Tunnels {
             tokio::spawn(Arc::clone(&link).run(sender, receiver, None));
             link
         };
-        *dialled = Arc::downgrade(&link);
+        *outbound = Arc::downgrade(&link);
         Ok(link)
     }
 
@@ -182,17 +183,17 @@ impl Tunnels {
     }
 
     /// Breaks the streams to and from some nodes.
-    pub(crate) fn cut(&self, is_gone: impl Fn(NodeId) -> bool, why: &str) {
-        self.dialled.lock().retain(|node, _| !is_gone(*node));
+    pub(crate) fn disconnect(&self, is_gone: impl Fn(NodeId) -> bool, reason: &str) {
+        self.outbound.lock().retain(|node, _| !is_gone(*node));
         let links: Vec<_> = self.links.lock().iter().filter_map(Weak::upgrade).collect();
         for link in links.iter().filter(|link| is_gone(link.node)) {
-            link.fail(why);
+            link.fail(reason);
         }
     }
 
     /// Breaks all streams and ends all listeners.
     pub(crate) fn stop(&self) {
         self.services.0.lock().clear();
-        self.cut(|_| true, "this node has stopped");
+        self.disconnect(|_| true, "this node has stopped");
     }
 }

@@ -36,9 +36,9 @@ impl AsyncRead for ByteStream {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.link.read(self.id, context, into)
+        self.link.read(self.id, context, buf)
     }
 }
 

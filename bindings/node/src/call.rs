@@ -15,14 +15,14 @@ use quorate::presence::{self, Asked, ClusterPresence, Presence as _};
 use quorate::pubsub::{Kind, RequestError};
 use tokio::time::Instant;
 
-use crate::listing::Listing;
+use crate::driver_call::DriverCall;
 use crate::value::{Failure, Value};
 
 /// How a command is to be done; the bits are those of `lib/handle.cjs`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Manner(pub(crate) u32);
+pub(crate) struct CallFlags(pub(crate) u32);
 
-impl Manner {
+impl CallFlags {
     /// Replies are buffers in place of strings.
     pub(crate) const fn as_buffers(self) -> bool {
         self.0 & 1 != 0
@@ -35,27 +35,27 @@ impl Manner {
 
     /// It is a call of a presence, which retries a call that no node accepted or that is safe to
     /// repeat.
-    pub(crate) const fn is_patient(self) -> bool {
+    pub(crate) const fn is_presence(self) -> bool {
         self.0 & 4 != 0
     }
 }
 
 /// A command, or why it is none.
-pub(crate) type Parsed = Result<Command, command::Error>;
+pub(crate) type ParseResult = Result<Command, command::Error>;
 
 /// What is asked.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     /// One command of Redis.
-    Command { command: Parsed, manner: Manner, size: usize },
+    Command { command: ParseResult, flags: CallFlags, size: usize },
     /// Several in one indivisible step.
-    Transaction { commands: Vec<Parsed>, manner: Manner },
+    Transaction { commands: Vec<ParseResult>, flags: CallFlags },
     /// One command or several, of a presence.
-    Presence { asked: Asked, class: Class, size: usize },
+    Presence { request: Asked, class: Class, size: usize },
     /// A command of a presence that waits.
     Wait { words: Vec<Bytes> },
     /// Something of the driver.
-    Driver(Listing),
+    Driver(DriverCall),
     /// A message; the value is how many received it, if it is to be counted.
     Publish { channel: Bytes, payload: Bytes, is_counted: bool },
     /// Messages to a channel or pattern from now on.
@@ -82,7 +82,7 @@ pub(crate) enum Class {
     /// Behind every write before it; nothing waits for it.
     Message,
     /// With everything.
-    Free,
+    Unordered,
     /// With nothing but what is free.
     Flush,
 }
@@ -100,7 +100,7 @@ impl Limits {
     }
 
     /// Makes a command of words, its name first, as the Redis port does.
-    pub(crate) fn parse(self, words: &[Bytes]) -> Parsed {
+    pub(crate) fn parse(self, words: &[Bytes]) -> ParseResult {
         self.check(words)?;
         Command::parse(words)
     }
@@ -120,34 +120,34 @@ impl Limits {
 
 impl Call {
     /// Makes a call of the words of a command, its name first.
-    pub(crate) fn command(words: Vec<Bytes>, limits: Limits, manner: Manner) -> Self {
+    pub(crate) fn command(words: Vec<Bytes>, limits: Limits, flags: CallFlags) -> Self {
         let size = words.iter().map(Bytes::len).sum();
         // A presence parses the words itself, off the thread of JavaScript.
-        if manner.is_patient()
+        if flags.is_presence()
             && limits.check(&words).is_ok()
             && let Some(class) = Class::by_name(&words)
         {
-            return Self::Presence { asked: Asked::one(words), class, size };
+            return Self::Presence { request: Asked::one(words), class, size };
         }
         let command = limits.parse(&words);
         match command.as_ref().map(Class::of) {
-            Ok(Class::Free) if manner.is_patient() => Self::Wait { words },
-            Ok(class) if manner.is_patient() => {
-                Self::Presence { asked: Asked::one(words), class, size }
+            Ok(Class::Unordered) if flags.is_presence() => Self::Wait { words },
+            Ok(class) if flags.is_presence() => {
+                Self::Presence { request: Asked::one(words), class, size }
             }
-            Ok(_) | Err(_) => Self::Command { command, manner, size },
+            Ok(_) | Err(_) => Self::Command { command, flags, size },
         }
     }
 
     /// Makes a call of several commands, each its name first.
-    pub(crate) fn transaction(commands: Vec<Vec<Bytes>>, limits: Limits, manner: Manner) -> Self {
-        if manner.is_patient() {
+    pub(crate) fn transaction(commands: Vec<Vec<Bytes>>, limits: Limits, flags: CallFlags) -> Self {
+        if flags.is_presence() {
             let size = commands.iter().flatten().map(Bytes::len).sum();
-            let asked = Asked::transaction(commands);
-            return Self::Presence { asked, class: Class::Write, size };
+            let request = Asked::transaction(commands);
+            return Self::Presence { request, class: Class::Write, size };
         }
         let commands = commands.iter().map(|words| limits.parse(words)).collect();
-        Self::Transaction { commands, manner }
+        Self::Transaction { commands, flags }
     }
 
     /// Tells with what it may be under way.
@@ -161,13 +161,13 @@ impl Call {
             | Self::Subscribe { .. }
             | Self::Unsubscribe { .. }
             | Self::Channels { .. } => Class::Message,
-            Self::Wait { .. } | Self::Request { .. } => Class::Free,
+            Self::Wait { .. } | Self::Request { .. } => Class::Unordered,
             Self::Flush => Class::Flush,
         }
     }
 
     /// Gives about how many bytes it has, if it can be done together with what waits behind it.
-    pub(crate) fn together(&self) -> Option<usize> {
+    pub(crate) fn batch_size(&self) -> Option<usize> {
         if let Self::Presence { size, .. } = self {
             return Some(*size);
         }
@@ -191,7 +191,7 @@ impl Class {
 
     fn of(command: &Command) -> Self {
         match command {
-            command if command.is_blocking() => Self::Free,
+            command if command.is_blocking() => Self::Unordered,
             command if command.is_write() => Self::Write,
             _ => Self::Read,
         }
@@ -205,40 +205,40 @@ async fn execute(
     requests: Vec<Request>,
     waited: Duration,
 ) -> Vec<Result<Reply, node::Error>> {
-    let most = node.config().consensus.request_timeout;
-    node.execute_by(requests, Instant::now() + presence::left(most, waited)).await
+    let limit = node.config().consensus.request_timeout;
+    node.execute_by(requests, Instant::now() + presence::left(limit, waited)).await
 }
 
 /// Does one command.
 pub(crate) async fn command(
     node: Node,
-    command: Parsed,
-    manner: Manner,
+    command: ParseResult,
+    flags: CallFlags,
     waited: Duration,
 ) -> Value {
     let command = match command {
         Ok(command) => command,
-        Err(error) => return Value::Error(Failure::coded(error.to_string())),
+        Err(error) => return Value::Error(Failure::from_text(error.to_string())),
     };
-    let operation = Operation { database: 0, binding: binding(manner), command };
-    let done = if operation.command.is_blocking() {
+    let operation = Operation { database: 0, binding: binding(flags), command };
+    let result = if operation.command.is_blocking() {
         let timeout = operation.command.timeout();
         node.wait(operation, time_out(timeout)).await
     } else {
         let mut replies = execute(&node, vec![Request::One(operation)], waited).await;
         replies.pop().unwrap_or(Err(node::Error::Stopped))
     };
-    node_value(done, manner)
+    node_value(result, flags)
 }
 
 /// Does several commands in one step. One that is wrong by itself has its error in its place, as with Redis.
 pub(crate) async fn transaction(
     node: Node,
-    commands: Vec<Parsed>,
-    manner: Manner,
+    commands: Vec<ParseResult>,
+    flags: CallFlags,
     waited: Duration,
 ) -> Value {
-    let binding = binding(manner);
+    let binding = binding(flags);
     let operation =
         |command: &Command| Operation { database: 0, binding, command: command.clone() };
     let operations: Vec<Operation> = commands.iter().flatten().map(operation).collect();
@@ -246,10 +246,10 @@ pub(crate) async fn transaction(
     if !operations.is_empty() {
         let request = Request::Transaction { watched: Vec::new(), operations };
         match execute(&node, vec![request], waited).await.pop() {
-            Some(Ok(Reply::Array(done))) => replies = done,
-            Some(Ok(reply)) => return Value::of_reply(reply, manner.as_buffers()),
-            Some(Err(error)) => return failed(&error),
-            None => return failed(&node::Error::Stopped),
+            Some(Ok(Reply::Array(result))) => replies = result,
+            Some(Ok(reply)) => return Value::from_reply(reply, flags.as_buffers()),
+            Some(Err(error)) => return node_error(&error),
+            None => return node_error(&node::Error::Stopped),
         }
     }
     let mut replies = replies.into_iter();
@@ -257,42 +257,42 @@ pub(crate) async fn transaction(
         Ok(_) => replies.next().unwrap_or(Reply::Nil),
         Err(error) => Reply::Error(error),
     });
-    Value::Array(each.map(|reply| Value::of_reply(reply, manner.as_buffers())).collect())
+    Value::Array(each.map(|reply| Value::from_reply(reply, flags.as_buffers())).collect())
 }
 
 /// Does calls that go together, in their order: all of them are of a presence, or none is.
-pub(crate) async fn together(
+pub(crate) async fn batch(
     node: Node,
     presence: ClusterPresence,
     calls: Vec<Call>,
     waited: Duration,
 ) -> Vec<Value> {
-    let (mut all_asked, mut requests, mut manners) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut presence_calls, mut requests, mut all_flags) = (Vec::new(), Vec::new(), Vec::new());
     for call in calls {
-        if let Call::Presence { asked, .. } = call {
-            all_asked.push(asked);
-        } else if let Call::Command { command: Ok(command), manner, .. } = call {
-            let operation = Operation { database: 0, binding: binding(manner), command };
+        if let Call::Presence { request, .. } = call {
+            presence_calls.push(request);
+        } else if let Call::Command { command: Ok(command), flags, .. } = call {
+            let operation = Operation { database: 0, binding: binding(flags), command };
             requests.push(Request::One(operation));
-            manners.push(manner);
+            all_flags.push(flags);
         }
     }
-    if !all_asked.is_empty() {
+    if !presence_calls.is_empty() {
         return presence
-            .execute_after(waited, all_asked)
+            .execute_after(waited, presence_calls)
             .await
             .into_iter()
             .map(presence_value)
             .collect();
     }
-    let replies = execute(&node, requests, waited).await.into_iter().zip(manners);
-    replies.map(|(reply, manner)| node_value(reply, manner)).collect()
+    let replies = execute(&node, requests, waited).await.into_iter().zip(all_flags);
+    replies.map(|(reply, flags)| node_value(reply, flags)).collect()
 }
 
-fn node_value(reply: Result<Reply, node::Error>, manner: Manner) -> Value {
+fn node_value(reply: Result<Reply, node::Error>, flags: CallFlags) -> Value {
     match reply {
-        Ok(reply) => Value::of_reply(reply, manner.as_buffers()),
-        Err(error) => failed(&error),
+        Ok(reply) => Value::from_reply(reply, flags.as_buffers()),
+        Err(error) => node_error(&error),
     }
 }
 
@@ -301,18 +301,18 @@ pub(crate) async fn wait(presence: ClusterPresence, words: Vec<Bytes>) -> Value 
     presence_value(presence.wait(words).await)
 }
 
-fn presence_value(done: Result<Reply, presence::Error>) -> Value {
-    match done {
-        Ok(reply) => Value::of_reply(reply, false),
-        Err(error) => presence_failed(&error),
+fn presence_value(result: Result<Reply, presence::Error>) -> Value {
+    match result {
+        Ok(reply) => Value::from_reply(reply, false),
+        Err(error) => presence_error(&error),
     }
 }
 
 /// Why a presence did not do what it was asked, as JavaScript is told.
-pub(crate) fn presence_failed(error: &presence::Error) -> Value {
+pub(crate) fn presence_error(error: &presence::Error) -> Value {
     let text = error.to_string();
     let is_stopped = matches!(error, presence::Error::ShutDown);
-    Value::Error(if is_stopped { Failure::new("STOPPED", text) } else { Failure::coded(text) })
+    Value::Error(if is_stopped { Failure::new("STOPPED", text) } else { Failure::from_text(text) })
 }
 
 /// Asks a responder.
@@ -336,12 +336,12 @@ pub(crate) async fn channels(node: Node, pattern: Bytes) -> Value {
 }
 
 /// Why the node did not answer, as JavaScript is told.
-pub(crate) fn failed(error: &node::Error) -> Value {
+pub(crate) fn node_error(error: &node::Error) -> Value {
     let code = match error {
         node::Error::Stopped => "STOPPED",
         node::Error::TooLarge { .. } => "TOOLARGE",
         node::Error::TryAgain | node::Error::Unknown | node::Error::ClusterDown { .. } => {
-            return Value::Error(Failure::coded(error.to_string()));
+            return Value::Error(Failure::from_text(error.to_string()));
         }
     };
     Value::Error(Failure::new(code, error.to_string()))
@@ -363,8 +363,8 @@ const fn code_of(error: &RequestError) -> &'static str {
     }
 }
 
-const fn binding(manner: Manner) -> Binding {
-    if manner.is_bound() { Binding::Node } else { Binding::None }
+const fn binding(flags: CallFlags) -> Binding {
+    if flags.is_bound() { Binding::Node } else { Binding::None }
 }
 
 async fn time_out(timeout: Option<Duration>) -> Interrupt {

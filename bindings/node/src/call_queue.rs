@@ -20,21 +20,21 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::call::{self, Call, Class};
-use crate::listen::{self, Ear};
+use crate::listen::{self, MessageSink};
 use crate::port::{Item, Port};
 use crate::value::{Failure, Value};
 
 /// The most calls of a call queue that wait to be begun.
-pub(crate) const WAITING_MAX: usize = 65_536;
+pub(crate) const QUEUE_LEN_MAX: usize = 65_536;
 /// The most bytes that they have together, unless one alone is larger.
-pub(crate) const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The most that are under way, or are taken from those that wait.
-const UNDER_WAY_MAX: usize = 1024;
+const IN_FLIGHT_MAX: usize = 1024;
 /// The most that go together, and the most bytes of them unless one alone is larger.
-const TOGETHER_MAX: usize = 1024;
-const TOGETHER_BYTES_MAX: usize = 512 * 1024;
+const BATCH_LEN_MAX: usize = 1024;
+const BATCH_BYTES_MAX: usize = 512 * 1024;
 /// Calls that were made further apart do not go together: each of them has its own time in which it is to be answered.
-const APART_MAX: Duration = Duration::from_secs(1);
+const BATCH_WINDOW: Duration = Duration::from_secs(1);
 /// How long a message waits for the writes before it: longer than a change of leader, shorter than any caller waits for a
 /// reply. Without a majority messages go on all the same.
 const MESSAGE_WAIT: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ pub(crate) struct Job {
 }
 
 /// What was done together, with what each came to.
-struct Ended {
+struct Completion {
     class: Class,
     numbers: Vec<u32>,
     values: Vec<Value>,
@@ -77,8 +77,8 @@ struct CallQueue {
     driver: ClusterDriver,
     port: Arc<Port>,
     subscriber: Arc<Subscriber>,
-    held: VecDeque<Job>,
-    under_way: FuturesUnordered<BoxFuture<'static, Ended>>,
+    pending: VecDeque<Job>,
+    in_flight: FuturesUnordered<BoxFuture<'static, Completion>>,
     /// How many of them are of these kinds; the rest may take as long as it likes.
     reads: usize,
     writes: usize,
@@ -89,28 +89,28 @@ struct CallQueue {
 /// Runs a call queue until it has no caller left and every call has ended. `writing` is true from a write to the end of
 /// its turn of JavaScript.
 pub(crate) async fn run(
-    ear: Ear,
+    sink: MessageSink,
     mut stage: watch::Receiver<Stage>,
     mut inbox: mpsc::Receiver<Job>,
     mut writing: watch::Receiver<bool>,
 ) {
-    let mut held = VecDeque::new();
-    let port = Arc::clone(&ear.port);
-    let Some(node) = ready(&mut stage, &mut inbox, &mut held, &port).await else { return };
+    let mut pending = VecDeque::new();
+    let port = Arc::clone(&sink.port);
+    let Some(node) = ready(&mut stage, &mut inbox, &mut pending, &port).await else { return };
     // What the processes of Colyseus write of themselves is of use only as long as they live.
     let config = presence::Config { bind: presence::colyseus::bind(), ..Default::default() };
     let presence = match ClusterPresence::with(node.clone(), &config) {
         Ok(presence) => presence,
         Err(error) => {
-            return refuse(&Failure::new("CONFIG", error.to_string()), held, &mut inbox, &port)
+            return refuse(&Failure::new("CONFIG", error.to_string()), pending, &mut inbox, &port)
                 .await;
         }
     };
     let driver = ClusterDriver::new(node.clone());
     let subscriber = Arc::new(node.subscriber());
-    let listening = tokio::spawn(listen::deliver(ear, Arc::clone(&subscriber)));
+    let listening = tokio::spawn(listen::deliver(sink, Arc::clone(&subscriber)));
     let (reads, writes, messages) = (0, 0, 0);
-    let under_way = FuturesUnordered::new();
+    let in_flight = FuturesUnordered::new();
     let running = Running::default();
     let mut queue = CallQueue {
         node,
@@ -118,8 +118,8 @@ pub(crate) async fn run(
         driver,
         port,
         subscriber,
-        held,
-        under_way,
+        pending,
+        in_flight,
         reads,
         writes,
         messages,
@@ -128,27 +128,27 @@ pub(crate) async fn run(
     let mut is_open = true;
     loop {
         queue.running.look();
-        let patience = queue.begin();
-        if !is_open && queue.held.is_empty() && queue.under_way.is_empty() {
+        let deadline = queue.start_ready();
+        if !is_open && queue.pending.is_empty() && queue.in_flight.is_empty() {
             break;
         }
-        let has_space = is_open && queue.held.len() < UNDER_WAY_MAX;
+        let has_space = is_open && queue.pending.len() < IN_FLIGHT_MAX;
         tokio::select! {
-            Some(ended) = queue.under_way.next(), if !queue.under_way.is_empty() => queue.end(ended),
+            Some(completion) = queue.in_flight.next(), if !queue.in_flight.is_empty() => queue.complete(completion),
             job = inbox.recv(), if has_space => match job {
                 Some(job) => {
-                    queue.held.push_back(job);
+                    queue.pending.push_back(job);
                     queue.port.liveness.admit().await;
                     end_of_turn(&mut writing).await;
                     // All that has come meanwhile, so that it can go together.
-                    while queue.held.len() < UNDER_WAY_MAX && let Ok(job) = inbox.try_recv() {
-                        queue.held.push_back(job);
+                    while queue.pending.len() < IN_FLIGHT_MAX && let Ok(job) = inbox.try_recv() {
+                        queue.pending.push_back(job);
                     }
                 }
                 None => is_open = false,
             },
-            () = until(patience) => {}
-            () = sleep(Running::LOOK), if !queue.held.is_empty() => {}
+            () = until(deadline) => {}
+            () = sleep(Running::LOOK), if !queue.pending.is_empty() => {}
         }
     }
     listening.abort();
@@ -157,7 +157,7 @@ pub(crate) async fn run(
 /// Waits for the rest of a turn that writes. Only once for each turn, so that a long one does not fill the queue.
 async fn end_of_turn(writing: &mut watch::Receiver<bool>) {
     if writing.has_changed().unwrap_or(false) {
-        let _late = timeout(TURN_WAIT, writing.wait_for(|is_so| !is_so)).await.is_err();
+        let _late = timeout(TURN_WAIT, writing.wait_for(|is_writing| !is_writing)).await.is_err();
     }
 }
 
@@ -173,7 +173,7 @@ async fn until(deadline: Option<Instant>) {
 async fn ready(
     stage: &mut watch::Receiver<Stage>,
     inbox: &mut mpsc::Receiver<Job>,
-    held: &mut VecDeque<Job>,
+    pending: &mut VecDeque<Job>,
     port: &Port,
 ) -> Option<Node> {
     loop {
@@ -181,19 +181,19 @@ async fn ready(
         match now {
             Stage::Ready(node) => return Some(node),
             Stage::Failed(failure) => {
-                refuse(&failure, std::mem::take(held), inbox, port).await;
+                refuse(&failure, std::mem::take(pending), inbox, port).await;
                 return None;
             }
             Stage::Starting | Stage::Joining(_) => {}
         }
-        let deadline = held.front().and_then(|job| job.since.checked_add(READY_WAIT));
+        let deadline = pending.front().and_then(|job| job.since.checked_add(READY_WAIT));
         tokio::select! {
             changed = stage.changed() => {
                 changed.ok()?;
             }
-            job = inbox.recv(), if held.len() < WAITING_MAX => match job {
-                Some(job) => held.push_back(job),
-                None if held.is_empty() => return None,
+            job = inbox.recv(), if pending.len() < QUEUE_LEN_MAX => match job {
+                Some(job) => pending.push_back(job),
+                None if pending.is_empty() => return None,
                 None => {
                     // Only what waits is left.
                     stage.changed().await.ok()?;
@@ -201,8 +201,8 @@ async fn ready(
             },
             () = until(deadline) => {
                 let text = format!("TRYAGAIN the node was not ready within {READY_WAIT:?}");
-                if let Some(job) = held.pop_front() {
-                    port.answer(job.number, Value::Error(Failure::coded(text)));
+                if let Some(job) = pending.pop_front() {
+                    port.answer(job.number, Value::Error(Failure::from_text(text)));
                 }
             }
         }
@@ -212,12 +212,12 @@ async fn ready(
 /// Fails every call, until no caller is left.
 async fn refuse(
     failure: &Failure,
-    held: VecDeque<Job>,
+    pending: VecDeque<Job>,
     inbox: &mut mpsc::Receiver<Job>,
     port: &Port,
 ) {
     let fail = |job: Job| port.answer(job.number, Value::Error(failure.clone()));
-    held.into_iter().for_each(fail);
+    pending.into_iter().for_each(fail);
     while let Some(job) = inbox.recv().await {
         fail(job);
     }
@@ -225,27 +225,27 @@ async fn refuse(
 
 impl CallQueue {
     /// Begins what may be begun. Gives when a message waits no longer for the writes before it.
-    fn begin(&mut self) -> Option<Instant> {
-        while let Some(next) = self.held.front() {
+    fn start_ready(&mut self) -> Option<Instant> {
+        while let Some(next) = self.pending.front() {
             let class = next.call.class();
             let busy = self.reads + self.writes + self.messages;
-            let may = match class {
+            let may_start = match class {
                 Class::Read => self.writes == 0,
                 Class::Write => self.reads + self.writes == 0,
                 Class::Message if self.writes > 0 => {
-                    let patience = next.since.checked_add(MESSAGE_WAIT)?;
-                    if patience > Instant::now() {
-                        return Some(patience);
+                    let deadline = next.since.checked_add(MESSAGE_WAIT)?;
+                    if deadline > Instant::now() {
+                        return Some(deadline);
                     }
                     true
                 }
-                Class::Message | Class::Driver | Class::Free => true,
+                Class::Message | Class::Driver | Class::Unordered => true,
                 Class::Flush => busy == 0,
             };
-            if !may || busy >= UNDER_WAY_MAX {
+            if !may_start || busy >= IN_FLIGHT_MAX {
                 return None;
             }
-            if let Some(job) = self.held.pop_front() {
+            if let Some(job) = self.pending.pop_front() {
                 self.start(class, job);
             }
         }
@@ -255,50 +255,50 @@ impl CallQueue {
     fn start(&mut self, class: Class, first: Job) {
         // What it has waited here it will not wait again.
         let waited = self.running.waited(first.since);
-        let (class, numbers, doing) = match self.at_once(&first.call, waited) {
-            Now::Done(value) => return self.port.answer(first.number, value),
-            Now::Doing(doing) => {
-                (class, vec![first.number], doing.map(|value| vec![value]).boxed())
+        let (class, numbers, future) = match self.dispatch(&first.call, waited) {
+            Dispatch::Ready(value) => return self.port.answer(first.number, value),
+            Dispatch::Pending(future) => {
+                (class, vec![first.number], future.map(|value| vec![value]).boxed())
             }
-            Now::Together => {
-                let (class, all) = self.gather(class, first);
+            Dispatch::Batch => {
+                let (class, all) = self.take_batch(class, first);
                 let (numbers, calls) = all.into_iter().map(|job| (job.number, job.call)).unzip();
-                let doing = call::together(self.node.clone(), self.presence.clone(), calls, waited);
-                (class, numbers, doing.boxed())
+                let future = call::batch(self.node.clone(), self.presence.clone(), calls, waited);
+                (class, numbers, future.boxed())
             }
         };
         match class {
             Class::Read => self.reads += 1,
             Class::Write => self.writes += 1,
             Class::Message | Class::Driver => self.messages += 1,
-            Class::Free | Class::Flush => {}
+            Class::Unordered | Class::Flush => {}
         }
         // A blocking pop or a request may outlast a stall.
-        let hold = (class != Class::Free).then(|| self.port.liveness.hold());
-        let ended = doing.map(move |values| {
+        let hold = (class != Class::Unordered).then(|| self.port.liveness.hold());
+        let completion = future.map(move |values| {
             drop(hold);
-            Ended { class, numbers, values }
+            Completion { class, numbers, values }
         });
-        self.under_way.push(ended.boxed());
+        self.in_flight.push(completion.boxed());
     }
 
     /// Takes what waits behind a call and can go with it, and tells whether any of it writes.
-    fn gather(&mut self, class: Class, first: Job) -> (Class, Vec<Job>) {
+    fn take_batch(&mut self, class: Class, first: Job) -> (Class, Vec<Job>) {
         let may_write = self.reads + self.writes == 0;
         let mut is_write = class == Class::Write;
-        let mut bytes = first.call.together().unwrap_or_default();
+        let mut bytes = first.call.batch_size().unwrap_or_default();
         let since = first.since;
         let mut all = vec![first];
         let mut fits = |next: &mut Job| {
             let call = &next.call;
             let may_go = call.class() == Class::Read || call.class() == Class::Write && may_write;
-            let size = call.together().filter(|_| may_go);
+            let size = call.batch_size().filter(|_| may_go);
             bytes = bytes.saturating_add(size.unwrap_or_default());
-            let is_near = next.since.saturating_duration_since(since) <= APART_MAX;
-            size.is_some() && is_near && bytes <= TOGETHER_BYTES_MAX
+            let is_near = next.since.saturating_duration_since(since) <= BATCH_WINDOW;
+            size.is_some() && is_near && bytes <= BATCH_BYTES_MAX
         };
-        while all.len() < TOGETHER_MAX
-            && let Some(next) = self.held.pop_front_if(&mut fits)
+        while all.len() < BATCH_LEN_MAX
+            && let Some(next) = self.pending.pop_front_if(&mut fits)
         {
             is_write |= next.call.class() == Class::Write;
             all.push(next);
@@ -307,44 +307,48 @@ impl CallQueue {
     }
 
     /// Does what is done at once, or tells how the rest is done.
-    fn at_once(&self, call: &Call, waited: Duration) -> Now {
-        if call.together().is_some() {
-            return Now::Together;
+    fn dispatch(&self, call: &Call, waited: Duration) -> Dispatch {
+        if call.batch_size().is_some() {
+            return Dispatch::Batch;
         }
         let node = self.node.clone();
         match call.clone() {
-            Call::Command { command, manner, .. } => {
-                Now::Doing(call::command(node, command, manner, waited).boxed())
+            Call::Command { command, flags, .. } => {
+                Dispatch::Pending(call::command(node, command, flags, waited).boxed())
             }
-            Call::Transaction { commands, manner } => {
-                Now::Doing(call::transaction(node, commands, manner, waited).boxed())
+            Call::Transaction { commands, flags } => {
+                Dispatch::Pending(call::transaction(node, commands, flags, waited).boxed())
             }
-            Call::Wait { words } => Now::Doing(call::wait(self.presence.clone(), words).boxed()),
-            Call::Driver(listing) => Now::Doing(listing.ask(self.driver.clone()).boxed()),
-            Call::Publish { channel, payload, is_counted } => {
-                Now::of(listen::publish(&node, &self.presence, &channel, payload, is_counted))
+            Call::Wait { words } => {
+                Dispatch::Pending(call::wait(self.presence.clone(), words).boxed())
             }
+            Call::Driver(driver_call) => {
+                Dispatch::Pending(driver_call.run(self.driver.clone()).boxed())
+            }
+            Call::Publish { channel, payload, is_counted } => Dispatch::from_result(
+                listen::publish(&node, &self.presence, &channel, payload, is_counted),
+            ),
             Call::Subscribe { kind, name } => {
-                Now::of(listen::subscribe(&self.subscriber, kind, &name))
+                Dispatch::from_result(listen::subscribe(&self.subscriber, kind, &name))
             }
             Call::Unsubscribe { kind, name } => {
-                Now::Done(Value::Boolean(self.subscriber.unsubscribe(kind, &name)))
+                Dispatch::Ready(Value::Boolean(self.subscriber.unsubscribe(kind, &name)))
             }
-            Call::Channels { pattern } => Now::Doing(call::channels(node, pattern).boxed()),
-            Call::Request { channel, payload, timeout, as_buffers } => {
-                Now::Doing(call::request(node, channel, payload, timeout, as_buffers).boxed())
-            }
-            Call::Presence { .. } | Call::Flush => Now::Done(Value::Null),
+            Call::Channels { pattern } => Dispatch::Pending(call::channels(node, pattern).boxed()),
+            Call::Request { channel, payload, timeout, as_buffers } => Dispatch::Pending(
+                call::request(node, channel, payload, timeout, as_buffers).boxed(),
+            ),
+            Call::Presence { .. } | Call::Flush => Dispatch::Ready(Value::Null),
         }
     }
 
-    fn end(&mut self, ended: Ended) {
-        let Ended { class, numbers, values } = ended;
+    fn complete(&mut self, completion: Completion) {
+        let Completion { class, numbers, values } = completion;
         match class {
             Class::Read => self.reads -= 1,
             Class::Write => self.writes -= 1,
             Class::Message | Class::Driver => self.messages -= 1,
-            Class::Free | Class::Flush => {}
+            Class::Unordered | Class::Flush => {}
         }
         let answers = numbers.into_iter().zip(values);
         self.port.put(answers.map(|(number, value)| Item::answer(number, value)));
@@ -352,20 +356,20 @@ impl CallQueue {
 }
 
 /// What becomes of a call whose turn it is.
-enum Now {
+enum Dispatch {
     /// It has ended.
-    Done(Value),
+    Ready(Value),
     /// It is under way.
-    Doing(BoxFuture<'static, Value>),
+    Pending(BoxFuture<'static, Value>),
     /// It goes together with what waits behind it.
-    Together,
+    Batch,
 }
 
-impl Now {
-    fn of(done: Result<Value, BoxFuture<'static, Value>>) -> Self {
-        match done {
-            Ok(value) => Self::Done(value),
-            Err(doing) => Self::Doing(doing),
+impl Dispatch {
+    fn from_result(result: Result<Value, BoxFuture<'static, Value>>) -> Self {
+        match result {
+            Ok(value) => Self::Ready(value),
+            Err(future) => Self::Pending(future),
         }
     }
 }

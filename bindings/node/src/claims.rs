@@ -19,8 +19,8 @@ use crate::value::{Failure, Value};
 /// The claims that JavaScript holds.
 pub(crate) type Claims = Arc<Mutex<BTreeMap<u32, Arc<Claim>>>>;
 
-fn failed(error: &impl ToString) -> Value {
-    Value::Error(Failure::coded(error.to_string()))
+fn error_value(error: &impl ToString) -> Value {
+    Value::Error(Failure::from_text(error.to_string()))
 }
 
 #[napi]
@@ -36,7 +36,7 @@ impl NativeNode {
             let claim = match node.claim_keeping(&name, keep).await {
                 Ok(Some(claim)) => claim,
                 Ok(None) => return Value::Null,
-                Err(error) => return failed(&error),
+                Err(error) => return error_value(&error),
             };
             let epoch = Value::Number(claim.epoch().cast_signed());
             let saved = claim.saved().cloned().map_or(Value::Null, Value::Bytes);
@@ -68,16 +68,16 @@ impl NativeNode {
         let (claim, state) = (self.claims.lock().get(&number).cloned(), state.map(bytes));
         self.with_node(call, async move |_| {
             let Some(claim) = claim else { return Value::Boolean(false) };
-            let done = match verb.as_str() {
+            let result = match verb.as_str() {
                 "save" => claim.save(state.unwrap_or_default()).await,
                 "release" => claim.release(state).await,
                 "finish" => claim.finish().await,
-                _ => return failed(&format!("ERR a claim has no '{verb}'")),
+                _ => return error_value(&format!("ERR a claim has no '{verb}'")),
             };
-            match done {
+            match result {
                 Ok(()) => Value::Boolean(true),
                 Err(ClaimError::Lost { .. }) => Value::Boolean(false),
-                Err(error) => failed(&error),
+                Err(error) => error_value(&error),
             }
         })
     }
@@ -95,7 +95,7 @@ impl NativeNode {
                     Value::Number(owner.epoch.cast_signed()),
                 ]),
                 Ok(None) => Value::Null,
-                Err(error) => failed(&error),
+                Err(error) => error_value(&error),
             }
         })
     }
@@ -107,7 +107,8 @@ impl NativeNode {
         self.with_node(call, async move |node| {
             node.ready().await;
             let saved = node.saved(&name).await;
-            saved.map_or_else(|error| failed(&error), |it| it.map_or(Value::Null, Value::Bytes))
+            saved
+                .map_or_else(|error| error_value(&error), |it| it.map_or(Value::Null, Value::Bytes))
         })
     }
 
@@ -115,13 +116,14 @@ impl NativeNode {
     #[napi]
     pub fn vacant(&self, call: u32, prefix: Word, number: u32) -> Result<()> {
         let (prefix, port) = (bytes(prefix), Arc::clone(&self.port));
-        let begin = self.task(number, async move |mut vacant: quorate::node::Vacant| {
-            while let Some(name) = vacant.next().await {
-                let value = Value::Array(vec![Value::Text(name)]);
-                port.put([Item { kind: Kind::Request, to: number, value }]);
-                port.space().await;
-            }
-        })?;
+        let begin =
+            self.spawn_listener(number, async move |mut vacant: quorate::node::Vacant| {
+                while let Some(name) = vacant.next().await {
+                    let value = Value::Array(vec![Value::Text(name)]);
+                    port.put([Item { kind: Kind::Request, to: number, value }]);
+                    port.wait_for_space().await;
+                }
+            })?;
         self.with_node(call, async move |node| {
             node.ready().await;
             begin(node.vacant(&prefix))

@@ -19,11 +19,11 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::call::{Call, Class, Limits, Manner};
+use crate::call::{Call, CallFlags, Class, Limits};
 use crate::call_queue::{self, Job, Stage};
 use crate::claims::Claims;
-use crate::listen::{self, Asked, Ear};
-use crate::listing::Listing;
+use crate::driver_call::DriverCall;
+use crate::listen::{self, MessageSink, PendingRequests};
 use crate::options::{self, Context, Discovery};
 use crate::port::{Item, Kind as ItemKind, Port};
 use crate::runtime::runtime;
@@ -45,12 +45,12 @@ fn kind(is_pattern: bool) -> Kind {
     if is_pattern { Kind::Pattern } else { Kind::Channel }
 }
 
-fn thrown(failure: &Failure) -> Error {
+fn js_error(failure: &Failure) -> Error {
     Error::new(Status::InvalidArg, format!("{} {}", failure.code, failure.text))
 }
 
-pub(crate) fn started<T>(built: std::io::Result<T>) -> Result<T> {
-    built.map_err(|error| Error::new(Status::GenericFailure, error.to_string()))
+pub(crate) fn or_throw<T>(result: std::io::Result<T>) -> Result<T> {
+    result.map_err(|error| Error::new(Status::GenericFailure, error.to_string()))
 }
 
 /// A node of this process.
@@ -62,7 +62,7 @@ pub struct NativeNode {
     pub(crate) streams: Arc<Streams>,
     limits: Limits,
     stage: watch::Receiver<Stage>,
-    asked: Arc<Asked>,
+    requests: Arc<PendingRequests>,
     responders: Mutex<BTreeMap<u32, AbortHandle>>,
     test_folder: Option<String>,
     has_default_name: bool,
@@ -87,19 +87,20 @@ impl NativeNode {
         wake: Function<'_, (), ()>,
         context: Option<String>,
     ) -> Result<Self> {
-        let mut context = Context::read(context.as_deref()).map_err(|failure| thrown(&failure))?;
-        let (config, way, ports) =
-            options::read(&options, &mut context).map_err(|failure| thrown(&failure))?;
+        let mut context =
+            Context::from_json(context.as_deref()).map_err(|failure| js_error(&failure))?;
+        let (config, discovery, ports) =
+            options::read(&options, &mut context).map_err(|failure| js_error(&failure))?;
         let limits = Limits::of(&config.cluster.shared());
         let has_default_name = context.project.is_some();
         let port = Arc::new(Port::new(&wake)?);
-        let (tell, stage) = watch::channel(Stage::Starting);
-        started(runtime())?.spawn(start(
+        let (stage_tx, stage) = watch::channel(Stage::Starting);
+        or_throw(runtime())?.spawn(start(
             config,
-            way,
+            discovery,
             ports.clone(),
             context.project,
-            tell,
+            stage_tx,
             Arc::clone(&port),
         ));
         let ports = crate::ports::State::new(&ports);
@@ -107,7 +108,7 @@ impl NativeNode {
             leave_with_thread(env, stage.clone())?;
         }
         let test_folder = context.test_folder.map(|folder| folder.display().to_string());
-        let (asked, responders) = (Arc::default(), Mutex::default());
+        let (requests, responders) = (Arc::default(), Mutex::default());
         let (claims, streams) = (Claims::default(), Arc::default());
         Ok(Self {
             port,
@@ -116,7 +117,7 @@ impl NativeNode {
             streams,
             limits,
             stage,
-            asked,
+            requests,
             responders,
             test_folder,
             has_default_name,
@@ -150,12 +151,12 @@ impl NativeNode {
     /// When there are no threads for it.
     #[napi(js_name = "lane")]
     pub fn call_queue(&self, number: u32, as_buffers: bool) -> Result<NativeCallQueue> {
-        let (outbox, inbox) = mpsc::channel(call_queue::WAITING_MAX);
+        let (outbox, inbox) = mpsc::channel(call_queue::QUEUE_LEN_MAX);
         let (port, stage) = (Arc::clone(&self.port), self.stage.clone());
-        let ear = Ear { call_queue: number, as_buffers, port: Arc::clone(&port) };
+        let sink = MessageSink { call_queue: number, as_buffers, port: Arc::clone(&port) };
         let writing = watch::Sender::new(false);
-        started(runtime())?.spawn(call_queue::run(ear, stage, inbox, writing.subscribe()));
-        let free_bytes = Arc::new(Semaphore::new(call_queue::WAITING_BYTES_MAX));
+        or_throw(runtime())?.spawn(call_queue::run(sink, stage, inbox, writing.subscribe()));
+        let free_bytes = Arc::new(Semaphore::new(call_queue::QUEUE_BYTES_MAX));
         Ok(NativeCallQueue {
             outbox,
             free_bytes,
@@ -224,15 +225,16 @@ impl NativeNode {
     #[napi]
     pub fn respond(&self, call: u32, channel: Word, number: u32) -> Result<()> {
         let channel = bytes(channel);
-        let (asked, port) = (Arc::clone(&self.asked), Arc::clone(&self.port));
-        let begin = self.task(number, move |it| listen::respond(number, it, asked, port))?;
+        let (requests, port) = (Arc::clone(&self.requests), Arc::clone(&self.port));
+        let begin =
+            self.spawn_listener(number, move |it| listen::respond(number, it, requests, port))?;
         self.with_node(call, async move |node| {
-            node.respond(&channel).map_or_else(|error| listen::failed(&error), begin)
+            node.respond(&channel).map_or_else(|error| listen::error_value(&error), begin)
         })
     }
 
     /// Starts a task that `end_respond` ends. It runs once it is given what it listens to.
-    pub(crate) fn task<T, Run, Runs>(
+    pub(crate) fn spawn_listener<T, Run, Runs>(
         &self,
         number: u32,
         run: Run,
@@ -243,7 +245,7 @@ impl NativeNode {
         Runs: Future<Output = ()> + Send,
     {
         let (opened, source) = tokio::sync::oneshot::channel();
-        let listening = started(runtime())?.spawn(async move {
+        let listening = or_throw(runtime())?.spawn(async move {
             if let Ok(source) = source.await {
                 run(source).await;
             }
@@ -267,7 +269,7 @@ impl NativeNode {
     /// Replies to a request, or declines to. Gives whether it waited for a reply.
     #[napi]
     pub fn reply(&self, request: u32, payload: Option<Word>) -> bool {
-        match (self.asked.take(request), payload) {
+        match (self.requests.take(request), payload) {
             // Who asked is told of a reply that is too large.
             (Some(request), Some(payload)) => request.reply(bytes(payload)).is_ok(),
             (Some(_declined), None) => true,
@@ -276,17 +278,17 @@ impl NativeNode {
     }
 
     /// Does something with the node once it is there, and tells what it comes to.
-    pub(crate) fn with_node<Does: Future<Output = Value> + Send + 'static>(
+    pub(crate) fn with_node<Fut: Future<Output = Value> + Send + 'static>(
         &self,
         call: u32,
-        does: impl FnOnce(Node) -> Does + Send + 'static,
+        action: impl FnOnce(Node) -> Fut + Send + 'static,
     ) -> Result<()> {
         let (port, mut stage) = (Arc::clone(&self.port), self.stage.clone());
-        started(runtime())?.spawn(async move {
-            let there = stage.wait_for(|stage| !matches!(stage, Stage::Starting)).await;
-            let there = there.map(|stage| stage.clone());
-            let value = match there {
-                Ok(Stage::Joining(node) | Stage::Ready(node)) => does(node).await,
+        or_throw(runtime())?.spawn(async move {
+            let reached = stage.wait_for(|stage| !matches!(stage, Stage::Starting)).await;
+            let reached = reached.map(|stage| stage.clone());
+            let value = match reached {
+                Ok(Stage::Joining(node) | Stage::Ready(node)) => action(node).await,
                 Ok(Stage::Failed(failure)) => Value::Error(failure),
                 Ok(Stage::Starting) | Err(_) => {
                     Value::Error(Failure::new("STOPPED", "this node has stopped"))
@@ -302,9 +304,10 @@ impl NativeNode {
 fn leave_with_thread(env: &Env, mut stage: watch::Receiver<Stage>) -> Result<()> {
     let (thread, ended) = tokio::sync::oneshot::channel::<()>();
     env.add_env_cleanup_hook(thread, drop)?;
-    started(runtime())?.spawn(async move {
-        let there = stage.wait_for(|stage| !matches!(stage, Stage::Starting)).await;
-        let Ok(Stage::Joining(node) | Stage::Ready(node)) = there.map(|stage| stage.clone()) else {
+    or_throw(runtime())?.spawn(async move {
+        let reached = stage.wait_for(|stage| !matches!(stage, Stage::Starting)).await;
+        let Ok(Stage::Joining(node) | Stage::Ready(node)) = reached.map(|stage| stage.clone())
+        else {
             return;
         };
         tokio::select! {
@@ -322,17 +325,17 @@ fn leave_with_thread(env: &Env, mut stage: watch::Receiver<Stage>) -> Result<()>
 /// Starts a node and tells when it is ready, or why it never will be.
 async fn start(
     config: quorate::Config,
-    way: Discovery,
+    discovery: Discovery,
     ports: Ports,
     project: Option<String>,
     stage: watch::Sender<Stage>,
     port: Arc<Port>,
 ) {
-    let node = match way {
+    let node = match discovery {
         Discovery::Configured => {
             Node::start(config).await.map_err(|error| (error.is_configuration(), error.to_string()))
         }
-        Discovery::Together(options) => {
+        Discovery::Rendezvous(options) => {
             let name = config.cluster.id.clone();
             options
                 .begin(name.as_str(), config)
@@ -346,16 +349,16 @@ async fn start(
     };
     let reached = match node {
         Ok(node) => {
-            tokio::spawn(listen::tell(node.clone(), Arc::clone(&port)));
+            tokio::spawn(listen::forward_events(node.clone(), Arc::clone(&port)));
             stage.send_replace(Stage::Joining(node.clone()));
             tokio::select! {
                 biased;
                 () = node.ready() => Stage::Ready(node),
-                why = node.stopped() => Stage::Failed(Failure::new("START", why)),
+                reason = node.stopped() => Stage::Failed(Failure::new("START", reason)),
             }
         }
         Err((is_configuration, text)) => {
-            let value = listen::stopped(text.clone(), false);
+            let value = listen::stopped_event(text.clone(), false);
             port.put([Item { kind: ItemKind::Event, to: 0, value }]);
             Stage::Failed(Failure::new(if is_configuration { "CONFIG" } else { "START" }, text))
         }
@@ -408,9 +411,9 @@ impl NativeCallQueue {
     pub fn command(&self, call: u32, words: Vec<Word>, manner: u32) -> Result<bool> {
         let words: Vec<Bytes> = words.into_iter().map(bytes).collect();
         let send = self.reserve(call, words.iter().map(Bytes::len).sum())?;
-        let command = Call::command(words, self.limits(), Manner(manner));
+        let command = Call::command(words, self.limits(), CallFlags(manner));
         let is_first = command.class() == Class::Write
-            && self.writing.send_if_modified(|is_so| !std::mem::replace(is_so, true));
+            && self.writing.send_if_modified(|is_writing| !std::mem::replace(is_writing, true));
         send(command);
         Ok(is_first)
     }
@@ -427,19 +430,19 @@ impl NativeCallQueue {
         let words = |words: Vec<Word>| words.into_iter().map(bytes).collect();
         let commands: Vec<Vec<Bytes>> = commands.into_iter().map(words).collect();
         let size = commands.iter().flatten().map(Bytes::len).sum();
-        self.ask(call, size, Call::transaction(commands, self.limits(), Manner(manner)))
+        self.enqueue(call, size, Call::transaction(commands, self.limits(), CallFlags(manner)))
     }
 
     /// Asks something of the driver.
     #[napi]
     pub fn driver(&self, call: u32, name: String, words: Vec<String>) -> Result<()> {
         let size = words.iter().map(String::len).sum();
-        let Some(listing) = Listing::read(&name, words) else {
+        let Some(driver_call) = DriverCall::parse(&name, words) else {
             let text = format!("ERR a driver has no '{name}'");
-            self.port.answer(call, Value::Error(Failure::coded(text)));
+            self.port.answer(call, Value::Error(Failure::from_text(text)));
             return Ok(());
         };
-        self.ask(call, size, Call::Driver(listing))
+        self.enqueue(call, size, Call::Driver(driver_call))
     }
 
     /// Publishes a message.
@@ -447,28 +450,28 @@ impl NativeCallQueue {
     pub fn publish(&self, call: u32, channel: Word, payload: Word, is_counted: bool) -> Result<()> {
         let (channel, payload) = (bytes(channel), bytes(payload));
         let size = channel.len() + payload.len();
-        self.ask(call, size, Call::Publish { channel, payload, is_counted })
+        self.enqueue(call, size, Call::Publish { channel, payload, is_counted })
     }
 
     /// Subscribes to a channel or pattern.
     #[napi]
     pub fn subscribe(&self, call: u32, name: Word, is_pattern: bool) -> Result<()> {
         let name = bytes(name);
-        self.ask(call, name.len(), Call::Subscribe { kind: kind(is_pattern), name })
+        self.enqueue(call, name.len(), Call::Subscribe { kind: kind(is_pattern), name })
     }
 
     /// Unsubscribes from it.
     #[napi]
     pub fn unsubscribe(&self, call: u32, name: Word, is_pattern: bool) -> Result<()> {
         let name = bytes(name);
-        self.ask(call, name.len(), Call::Unsubscribe { kind: kind(is_pattern), name })
+        self.enqueue(call, name.len(), Call::Unsubscribe { kind: kind(is_pattern), name })
     }
 
     /// Gives the channels with a subscriber anywhere that match a pattern.
     #[napi]
     pub fn channels(&self, call: u32, pattern: Word) -> Result<()> {
         let pattern = bytes(pattern);
-        self.ask(call, pattern.len(), Call::Channels { pattern })
+        self.enqueue(call, pattern.len(), Call::Channels { pattern })
     }
 
     /// Asks a responder of a channel.
@@ -483,31 +486,31 @@ impl NativeCallQueue {
     ) -> Result<()> {
         let (channel, payload) = (bytes(channel), bytes(payload));
         let timeout = Duration::from_millis(u64::from(timeout_ms));
-        let (as_buffers, size) = (Manner(manner).as_buffers(), channel.len() + payload.len());
-        self.ask(call, size, Call::Request { channel, payload, timeout, as_buffers })
+        let (as_buffers, size) = (CallFlags(manner).as_buffers(), channel.len() + payload.len());
+        self.enqueue(call, size, Call::Request { channel, payload, timeout, as_buffers })
     }
 
     /// Waits until all calls before it have ended.
     #[napi]
     pub fn flush(&self, call: u32) -> Result<()> {
-        self.ask(call, 0, Call::Flush)
+        self.enqueue(call, 0, Call::Flush)
     }
 
-    fn ask(&self, number: u32, size: usize, call: Call) -> Result<()> {
+    fn enqueue(&self, number: u32, size: usize, call: Call) -> Result<()> {
         self.reserve(number, size).map(|send| send(call))
     }
 
     /// Takes a place in the queue for a call of `size` bytes, and gives what puts the call there.
     fn reserve(&self, number: u32, size: usize) -> Result<impl FnOnce(Call)> {
-        let size = u32::try_from(size.min(call_queue::WAITING_BYTES_MAX)).unwrap_or(u32::MAX);
+        let size = u32::try_from(size.min(call_queue::QUEUE_BYTES_MAX)).unwrap_or(u32::MAX);
         let share = Arc::clone(&self.free_bytes).try_acquire_many_owned(size);
-        let (Ok(share), Ok(place)) = (share, self.outbox.try_reserve()) else {
-            let (calls, mebibytes) = (call_queue::WAITING_MAX, call_queue::WAITING_BYTES_MAX >> 20);
+        let (Ok(share), Ok(slot)) = (share, self.outbox.try_reserve()) else {
+            let (calls, mebibytes) = (call_queue::QUEUE_LEN_MAX, call_queue::QUEUE_BYTES_MAX >> 20);
             let text = format!(
                 "{calls} calls or {mebibytes} MiB wait already, or this node has stopped; it had no effect; await earlier calls first"
             );
-            return Err(thrown(&Failure::new("TRYAGAIN", text)));
+            return Err(js_error(&Failure::new("TRYAGAIN", text)));
         };
-        Ok(move |call| place.send(Job { number, call, since: Instant::now(), _bytes: share }))
+        Ok(move |call| slot.send(Job { number, call, since: Instant::now(), _bytes: share }))
     }
 }

@@ -23,9 +23,9 @@ use crate::port::{Item, Kind as ItemKind, Port};
 use crate::value::{Failure, Value};
 
 /// How many bytes of messages are taken from a queue at once.
-const TAKEN_MAX: u64 = 1024 * 1024;
+const BATCH_BYTES_MAX: u64 = 1024 * 1024;
 
-type Doing = BoxFuture<'static, Value>;
+type PendingValue = BoxFuture<'static, Value>;
 
 /// Publishes. The message is on its way when this returns: the node of a call queue that does anything is ready. What is not counted
 /// goes the way of a presence, which answers a remote call of Colyseus at once when no subscriber can.
@@ -35,18 +35,18 @@ pub(crate) fn publish(
     channel: &[u8],
     payload: Bytes,
     is_counted: bool,
-) -> Result<Value, Doing> {
+) -> Result<Value, PendingValue> {
     if let (Ok(topic), false) = (str::from_utf8(channel), is_counted) {
         let (presence, topic) = (presence.clone(), topic.to_owned());
         // Without the budget of a task, which would put off some messages behind those that follow.
-        let mut doing = unconstrained(async move {
+        let mut future = unconstrained(async move {
             match presence.publish(&topic, payload).await {
                 Ok(()) => Value::Null,
-                Err(error) => call::presence_failed(&error),
+                Err(error) => call::presence_error(&error),
             }
         })
         .boxed();
-        return (&mut doing).now_or_never().ok_or(doing);
+        return (&mut future).now_or_never().ok_or(future);
     }
     match node.publish(Kind::Channel, channel, payload) {
         Ok(count) if is_counted => {
@@ -54,20 +54,24 @@ pub(crate) fn publish(
             Err(count.map(number).boxed())
         }
         Ok(_) => Ok(Value::Null),
-        Err(error) => Ok(failed(&error)),
+        Err(error) => Ok(error_value(&error)),
     }
 }
 
 /// Subscribes. In effect on this node when this returns, and on all nodes when what it gives is awaited.
-pub(crate) fn subscribe(subscriber: &Subscriber, kind: Kind, name: &[u8]) -> Result<Value, Doing> {
+pub(crate) fn subscribe(
+    subscriber: &Subscriber,
+    kind: Kind,
+    name: &[u8],
+) -> Result<Value, PendingValue> {
     match subscriber.subscribe_with(kind, name, Policy::DropOldest) {
         Ok(subscription) => Err(subscription.in_effect().map(Value::Boolean).boxed()),
-        Err(error) => Ok(failed(&error)),
+        Err(error) => Ok(error_value(&error)),
     }
 }
 
 /// Why something was not published or subscribed to, as JavaScript is told.
-pub(crate) fn failed(error: &Error) -> Value {
+pub(crate) fn error_value(error: &Error) -> Value {
     let code = match error {
         Error::Closed => "STOPPED",
         Error::MessageTooLarge { .. }
@@ -80,22 +84,22 @@ pub(crate) fn failed(error: &Error) -> Value {
 }
 
 /// Where the messages to a call queue go, and whether as buffers or as strings.
-pub(crate) struct Ear {
+pub(crate) struct MessageSink {
     pub(crate) call_queue: u32,
     pub(crate) as_buffers: bool,
     pub(crate) port: Arc<Port>,
 }
 
 /// Gives JavaScript what comes to the subscriber of a call queue, until the node has stopped.
-pub(crate) async fn deliver(ear: Ear, subscriber: Arc<Subscriber>) {
-    let Ear { call_queue, as_buffers, port } = ear;
-    let mut taken = Vec::new();
+pub(crate) async fn deliver(sink: MessageSink, subscriber: Arc<Subscriber>) {
+    let MessageSink { call_queue, as_buffers, port } = sink;
+    let mut batch = Vec::new();
     while let Ok(first) = subscriber.receive().await {
-        taken.push(first);
+        batch.push(first);
         // An end comes out of the next receive.
-        let _more = subscriber.try_receive_many(&mut taken, TAKEN_MAX);
-        port.put(taken.drain(..).map(|delivery| item(call_queue, as_buffers, delivery)));
-        port.space().await;
+        let _more = subscriber.try_receive_many(&mut batch, BATCH_BYTES_MAX);
+        port.put(batch.drain(..).map(|delivery| item(call_queue, as_buffers, delivery)));
+        port.wait_for_space().await;
     }
 }
 
@@ -125,7 +129,7 @@ fn count(count: u64) -> Value {
 }
 
 /// Tells JavaScript what happens to its node.
-pub(crate) async fn tell(node: Node, port: Arc<Port>) {
+pub(crate) async fn forward_events(node: Node, port: Arc<Port>) {
     let mut events = node.events();
     let mut failed = pin!(node.stopped());
     let put = |value| port.put([Item { kind: ItemKind::Event, to: 0, value }]);
@@ -135,18 +139,18 @@ pub(crate) async fn tell(node: Node, port: Arc<Port>) {
                 Some(event) => put(event_value(&event)),
                 None => return,
             },
-            why = &mut failed => {
-                put(stopped(why, true));
+            reason = &mut failed => {
+                put(stopped_event(reason, true));
                 return;
             }
         }
-        port.space().await;
+        port.wait_for_space().await;
     }
 }
 
 /// The event that a node cannot go on, or could not start.
-pub(crate) fn stopped(why: String, was_started: bool) -> Value {
-    Value::Array(vec![Value::text("stopped"), Value::text(why), Value::Boolean(was_started)])
+pub(crate) fn stopped_event(reason: String, was_started: bool) -> Value {
+    Value::Array(vec![Value::text("stopped"), Value::text(reason), Value::Boolean(was_started)])
 }
 
 fn event_value(event: &Event) -> Value {
@@ -178,33 +182,38 @@ fn event_value(event: &Event) -> Value {
 
 /// The requests that JavaScript has been given and has not answered.
 #[derive(Default)]
-pub(crate) struct Asked {
+pub(crate) struct PendingRequests {
     /// The next number, and those that wait.
-    open: Mutex<(u32, BTreeMap<u32, Request>)>,
+    state: Mutex<(u32, BTreeMap<u32, Request>)>,
 }
 
-impl Asked {
-    fn enter(&self, request: Request) -> u32 {
-        let mut open = self.open.lock();
-        let number = open.0;
-        open.0 = open.0.wrapping_add(1);
-        open.1.insert(number, request);
+impl PendingRequests {
+    fn insert(&self, request: Request) -> u32 {
+        let mut state = self.state.lock();
+        let number = state.0;
+        state.0 = state.0.wrapping_add(1);
+        state.1.insert(number, request);
         number
     }
 
     /// Takes one out to be replied to; dropped, it is declined.
     pub(crate) fn take(&self, number: u32) -> Option<Request> {
-        self.open.lock().1.remove(&number)
+        self.state.lock().1.remove(&number)
     }
 }
 
 /// Gives JavaScript the requests to a channel, until the node has stopped.
-pub(crate) async fn respond(number: u32, responder: Responder, asked: Arc<Asked>, port: Arc<Port>) {
+pub(crate) async fn respond(
+    number: u32,
+    responder: Responder,
+    requests: Arc<PendingRequests>,
+    port: Arc<Port>,
+) {
     while let Some(request) = responder.next().await {
         let payload = Value::Bytes(request.payload().clone());
-        let asked = Value::Number(i64::from(asked.enter(request)));
-        let value = Value::Array(vec![asked, payload]);
+        let id = Value::Number(i64::from(requests.insert(request)));
+        let value = Value::Array(vec![id, payload]);
         port.put([Item { kind: ItemKind::Request, to: number, value }]);
-        port.space().await;
+        port.wait_for_space().await;
     }
 }

@@ -60,8 +60,8 @@ pub(crate) struct Context {
 
 impl Context {
     /// Reads it as JSON.
-    pub(crate) fn read(json: Option<&str>) -> Result<Self, Failure> {
-        serde_json::from_str(json.unwrap_or("{}")).map_err(|error| refused(&error))
+    pub(crate) fn from_json(json: Option<&str>) -> Result<Self, Failure> {
+        serde_json::from_str(json.unwrap_or("{}")).map_err(|error| config_error(&error))
     }
 
     /// Gives a run of tests its own cluster.
@@ -69,7 +69,7 @@ impl Context {
         let Some(run) = &self.test_run else { return Ok(()) };
         let name = format!("test-{run}-{}", config.cluster.id);
         let name: String = name.chars().take(NAME_MAX).collect();
-        config.cluster.id = parsed("QUORATE_TEST_RUN", &name)?;
+        config.cluster.id = parse_option("QUORATE_TEST_RUN", &name)?;
         self.test_folder = rendezvous::default_folder().ok().map(|folder| folder.join(name));
         Ok(())
     }
@@ -89,7 +89,7 @@ pub(crate) enum Discovery {
     /// By what the configuration says: seeds, or none for a cluster of one.
     Configured,
     /// Together with the other processes of this user on this machine, and with a URL those of other machines.
-    Together(Box<rendezvous::Options>),
+    Rendezvous(Box<rendezvous::Options>),
 }
 
 /// Reads options as JSON.
@@ -97,69 +97,71 @@ pub(crate) fn read(
     json: &str,
     context: &mut Context,
 ) -> Result<(Config, Discovery, Ports), Failure> {
-    let options: Options = serde_json::from_str(json).map_err(|error| refused(&error))?;
+    let options: Options = serde_json::from_str(json).map_err(|error| config_error(&error))?;
     let text = options.config.as_deref().unwrap_or_default();
-    let (mut config, ports) = Ports::read(text).map_err(|error| refused(&error))?;
+    let (mut config, ports) = Ports::read(text).map_err(|error| config_error(&error))?;
     let ports = crate::ports::configure(ports, options.http.as_ref(), options.redis.as_ref());
-    let ports = ports.map_err(|error| refused(&error))?;
-    fill(&mut config, &options)?;
+    let ports = ports.map_err(|error| config_error(&error))?;
+    apply_options(&mut config, &options)?;
     let url = match (&options.url, options.alone) {
-        (Some(_), true) => return Err(refused(&"url and alone exclude each other")),
+        (Some(_), true) => return Err(config_error(&"url and alone exclude each other")),
         (Some(text), false) => text.parse().map(Some),
         (None, true) => Ok(None),
         (None, false) => Url::from_env_for(&config),
     };
     let is_isolated = options.isolate_tests == Some(true) && context.test_run.is_some();
-    let url = url.map_err(|error| refused(&error))?.filter(|_| !is_isolated);
-    let is_told = url.is_none()
+    let url = url.map_err(|error| config_error(&error))?.filter(|_| !is_isolated);
+    let is_configured = url.is_none()
         && (!config.node.seeds.is_empty()
             || config.node.data_dir.is_some()
             || config.cluster.bootstrap_expect > 1
             || config.can_be_joined());
-    if is_told && options.isolate_tests == Some(true) {
-        return Err(refused(&"isolateTests excludes seeds, secret, dataDir and bootstrapExpect"));
+    if is_configured && options.isolate_tests == Some(true) {
+        return Err(config_error(
+            &"isolateTests excludes seeds, secret, dataDir and bootstrapExpect",
+        ));
     }
-    let is_local = url.is_none() && !is_told && !options.alone;
+    let is_local = url.is_none() && !is_configured && !options.alone;
     let is_unnamed = options.cluster.is_none() && config.cluster.id == Config::default().cluster.id;
     context.project.take_if(|_| !(is_local && is_unnamed));
-    let mut meeting = rendezvous::Options::default();
+    let mut join_options = rendezvous::Options::default();
     if is_local && options.isolate_tests.unwrap_or(is_unnamed) {
         context.isolate(&mut config)?;
-        meeting = meeting.local();
+        join_options = join_options.local();
     }
     if let Some(url) = url {
         url.apply(&mut config);
-        meeting = meeting.url(url);
+        join_options = join_options.url(url);
     }
     if let Some(time) = options.keep_state_ms {
-        if options.alone || is_told {
+        if options.alone || is_configured {
             let text = "keepStateMs is for processes that find each other by themselves; give dataDir instead";
-            return Err(refused(&text));
+            return Err(config_error(&text));
         }
-        meeting = meeting.keep_state(Duration::from_millis(time));
+        join_options = join_options.keep_state(Duration::from_millis(time));
     }
-    let way = if options.alone || is_told {
+    let discovery = if options.alone || is_configured {
         Discovery::Configured
     } else {
-        Discovery::Together(Box::new(meeting))
+        Discovery::Rendezvous(Box::new(join_options))
     };
-    config.check().map_err(|error| refused(&error))?;
-    Ok((config, way, ports))
+    config.check().map_err(|error| config_error(&error))?;
+    Ok((config, discovery, ports))
 }
 
-fn fill(config: &mut Config, options: &Options) -> Result<(), Failure> {
+fn apply_options(config: &mut Config, options: &Options) -> Result<(), Failure> {
     let (cluster, node) = (&mut config.cluster, &mut config.node);
     if let Some(name) = &options.cluster {
-        cluster.id = parsed("cluster", name)?;
+        cluster.id = parse_option("cluster", name)?;
     }
     if let Some(name) = &options.name {
-        node.name = Some(parsed("name", name)?);
+        node.name = Some(parse_option("name", name)?);
     }
     if let Some(address) = &options.listen {
-        node.listen = parsed("listen", address)?;
+        node.listen = parse_option("listen", address)?;
     }
     if let Some(address) = &options.advertise {
-        node.advertise = Some(parsed("advertise", address)?);
+        node.advertise = Some(parse_option("advertise", address)?);
     }
     match &options.seeds {
         Some(Seeds::One(seed)) => node.seeds = vec![seed.clone()],
@@ -168,7 +170,7 @@ fn fill(config: &mut Config, options: &Options) -> Result<(), Failure> {
     }
     if let Some(text) = &options.secret {
         let secret = Secret::from_text(text);
-        cluster.secret = Some(secret.map_err(|error| refused(&format!("secret: {error}")))?);
+        cluster.secret = Some(secret.map_err(|error| config_error(&format!("secret: {error}")))?);
     }
     if let Some(file) = &options.secret_file {
         cluster.secret_file = Some(file.clone());
@@ -190,13 +192,13 @@ fn fill(config: &mut Config, options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(
+fn parse_option<T: std::str::FromStr<Err: std::fmt::Display>>(
     option: &str,
     text: &str,
 ) -> Result<T, Failure> {
-    text.parse().map_err(|error| refused(&format!("{option}: {error}")))
+    text.parse().map_err(|error| config_error(&format!("{option}: {error}")))
 }
 
-fn refused(error: &impl std::fmt::Display) -> Failure {
+fn config_error(error: &impl std::fmt::Display) -> Failure {
     Failure::new("CONFIG", error.to_string())
 }

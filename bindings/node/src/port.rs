@@ -16,7 +16,7 @@ use crate::value::Value;
 use crate::watchdog::Liveness;
 
 /// How many items may wait before sources that can wait do.
-const WAITING_MAX: usize = 4096;
+const PENDING_MAX: usize = 4096;
 
 type Wake = ThreadsafeFunction<(), (), (), Status, false, true>;
 
@@ -63,9 +63,9 @@ struct PendingItems {
 
 /// The way to the event loop of one JavaScript thread.
 pub(crate) struct Port {
-    waiting: Mutex<PendingItems>,
+    pending: Mutex<PendingItems>,
     wake: Wake,
-    taken: Notify,
+    drained: Notify,
     pub(crate) liveness: Liveness,
 }
 
@@ -77,29 +77,29 @@ impl Port {
             .weak::<true>()
             .callee_handled::<false>()
             .build()?;
-        let (waiting, liveness) = (Mutex::default(), Liveness::default());
-        Ok(Self { waiting, wake, taken: Notify::new(), liveness })
+        let (pending, liveness) = (Mutex::default(), Liveness::default());
+        Ok(Self { pending, wake, drained: Notify::new(), liveness })
     }
 
     /// Puts items behind those that wait.
     pub(crate) fn put(&self, items: impl IntoIterator<Item = Item>) {
-        let mut waiting = self.waiting.lock();
-        waiting.items.extend(items);
-        if !waiting.items.is_empty() {
-            self.wake(waiting);
+        let mut pending = self.pending.lock();
+        pending.items.extend(items);
+        if !pending.items.is_empty() {
+            self.wake(pending);
         }
     }
 
     /// Has the event loop take what waits, even if that is nothing.
     pub(crate) fn ping(&self) {
-        self.wake(self.waiting.lock());
+        self.wake(self.pending.lock());
     }
 
-    fn wake(&self, mut waiting: MutexGuard<'_, PendingItems>) {
-        if std::mem::replace(&mut waiting.is_woken, true) {
+    fn wake(&self, mut pending: MutexGuard<'_, PendingItems>) {
+        if std::mem::replace(&mut pending.is_woken, true) {
             return;
         }
-        drop(waiting);
+        drop(pending);
         // When the thread of JavaScript ends, no receiver is left to wake.
         let _closing = self.wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
     }
@@ -110,24 +110,24 @@ impl Port {
     }
 
     /// Waits until there is space for what can wait.
-    pub(crate) async fn space(&self) {
+    pub(crate) async fn wait_for_space(&self) {
         loop {
-            let taken = self.taken.notified();
-            if self.waiting.lock().items.len() < WAITING_MAX {
+            let drained = self.drained.notified();
+            if self.pending.lock().items.len() < PENDING_MAX {
                 return;
             }
-            taken.await;
+            drained.await;
         }
     }
 
     /// Takes all that waits, as `kind, to, value` in turn.
     pub(crate) fn take(&self) -> Vec<Value> {
-        let mut waiting = self.waiting.lock();
-        waiting.is_woken = false;
-        let items = std::mem::take(&mut waiting.items);
-        drop(waiting);
-        self.taken.notify_waiters();
-        self.liveness.note();
+        let mut pending = self.pending.lock();
+        pending.is_woken = false;
+        let items = std::mem::take(&mut pending.items);
+        drop(pending);
+        self.drained.notify_waiters();
+        self.liveness.record_activity();
         let flat = |item: Item| {
             [Value::Number(item.kind as i64), Value::Number(i64::from(item.to)), item.value]
         };

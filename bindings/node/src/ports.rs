@@ -12,7 +12,7 @@ use quorate::Node;
 use quorate::adapters::{Ports, PrivateRedis, http, resp};
 use serde_json::{Value as Json, json};
 
-use crate::classes::{NativeNode, started};
+use crate::classes::{NativeNode, or_throw};
 use crate::value::Value;
 
 /// Lays the options `http` and `redis` over the tables of the configuration, and checks the result.
@@ -23,18 +23,18 @@ pub(crate) fn configure(
 ) -> std::result::Result<Ports, String> {
     if let Some(option) = http {
         let config = ports.http.get_or_insert_default();
-        (config.enabled, config.listen) = read("http", option, config.listen)?;
+        (config.enabled, config.listen) = parse_port_option("http", option, config.listen)?;
     }
     if let Some(option) = redis {
         let config = ports.resp.get_or_insert_default();
-        (config.enabled, config.listen) = read("redis", option, config.listen)?;
+        (config.enabled, config.listen) = parse_port_option("redis", option, config.listen)?;
     }
     ports.check().map_err(|error| error.to_string())?;
     Ok(ports)
 }
 
 /// Gives whether a port opens, and where.
-fn read(
+fn parse_port_option(
     name: &str,
     option: &Json,
     configured: SocketAddr,
@@ -109,7 +109,7 @@ impl NativeNode {
     /// When the system gives no port.
     #[napi]
     pub fn open_private_redis(&self, call: u32) -> Result<String> {
-        let (private, limits) = (started(PrivateRedis::bind())?, self.ports.limits.clone());
+        let (private, limits) = (or_throw(PrivateRedis::bind())?, self.ports.limits.clone());
         let (host, port) = (private.address().ip(), private.address().port());
         let login = json!({ "host": host, "port": port, "password": private.password() });
         self.with_node(call, async move |node| {

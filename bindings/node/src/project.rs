@@ -16,7 +16,7 @@ use crate::port::{Item, Kind, Port};
 use crate::value::Value;
 
 /// How long another process may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn channel(node: NodeId) -> String {
     format!("quorate:project:{node}")
@@ -24,28 +24,29 @@ fn channel(node: NodeId) -> String {
 
 /// Compares this project with those of the others, until the node stops.
 pub(crate) async fn compare(node: Node, project: String, port: Arc<Port>) {
-    let own = Bytes::from(project);
+    let local = Bytes::from(project);
     // It fails only when the node has stopped.
     let Ok(responder) = node.respond(channel(node.id()).as_bytes()) else { return };
-    let ask = |id| {
-        let (node, own) = (node.clone(), own.clone());
-        async move { node.request(channel(id).as_bytes(), own, ANSWER_MAX).await }
+    let query = |id| {
+        let (node, local) = (node.clone(), local.clone());
+        async move { node.request(channel(id).as_bytes(), local, REQUEST_TIMEOUT).await }
     };
     let members = node.status().members.into_iter().map(|member| member.id);
-    let mut answers: FuturesUnordered<_> = members.filter(|id| *id != node.id()).map(ask).collect();
-    let mut is_told = false;
+    let mut answers: FuturesUnordered<_> =
+        members.filter(|id| *id != node.id()).map(query).collect();
+    let mut is_reported = false;
     loop {
         let other = tokio::select! {
             Some(answer) = answers.next(), if !answers.is_empty() => answer.ok(),
             request = responder.next() => {
                 let Some(request) = request else { return };
                 let other = request.payload().clone();
-                let _gone = request.reply(own.clone());
+                let _gone = request.reply(local.clone());
                 Some(other)
             }
         };
-        if let Some(other) = other.filter(|other| *other != own && !is_told) {
-            is_told = true;
+        if let Some(other) = other.filter(|other| *other != local && !is_reported) {
+            is_reported = true;
             let value = Value::Array(vec![Value::text("otherProject"), Value::Text(other)]);
             port.put([Item { kind: Kind::Event, to: 0, value }]);
         }

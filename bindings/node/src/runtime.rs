@@ -24,7 +24,7 @@ pub(crate) fn runtime() -> io::Result<&'static Runtime> {
         .enable_all()
         .build()?;
     Ok(RUNTIME.get_or_init(|| {
-        log::begin();
+        log::init();
         built
     }))
 }

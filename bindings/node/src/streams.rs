@@ -20,7 +20,7 @@ use quorate::tunnel::{ByteStream, Error, Listener};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 
-use crate::classes::{NativeNode, Word, bytes, started};
+use crate::classes::{NativeNode, Word, bytes, or_throw};
 use crate::port::{Item, Kind};
 use crate::runtime::runtime;
 use crate::value::{Failure, Value};
@@ -28,12 +28,12 @@ use crate::value::{Failure, Value};
 /// The most bytes of one read.
 const READ_MAX: usize = 16 * 1024;
 
-type Shared = Arc<Mutex<ByteStream>>;
-type Open = BTreeMap<i64, (Shared, watch::Sender<()>)>;
+type SharedStream = Arc<Mutex<ByteStream>>;
+type OpenStreams = BTreeMap<i64, (SharedStream, watch::Sender<()>)>;
 
 /// The last number that was given, and each stream with what ends its calls by being dropped.
 #[derive(Default)]
-pub(crate) struct Streams(Mutex<(i64, Open)>);
+pub(crate) struct Streams(Mutex<(i64, OpenStreams)>);
 
 impl Streams {
     /// Keeps a stream. Gives its number and the node at its other end.
@@ -44,13 +44,13 @@ impl Streams {
         Value::Array(vec![Value::Number(*last), Value::text(peer)])
     }
 
-    fn get(&self, number: i64) -> Option<(Shared, watch::Receiver<()>)> {
+    fn get(&self, number: i64) -> Option<(SharedStream, watch::Receiver<()>)> {
         let streams = self.0.lock();
         streams.1.get(&number).map(|(stream, open)| (Arc::clone(stream), open.subscribe()))
     }
 }
 
-fn failed(error: &Error) -> Value {
+fn error_value(error: &Error) -> Value {
     let code = if matches!(error, Error::Refused(_)) { "REFUSED" } else { "UNREACHABLE" };
     Value::Error(Failure::new(code, error.to_string()))
 }
@@ -72,14 +72,14 @@ impl NativeNode {
     pub fn listen(&self, call: u32, service: Word, number: u32) -> Result<()> {
         let (service, port) = (bytes(service), Arc::clone(&self.port));
         let streams = Arc::clone(&self.streams);
-        let begin = self.task(number, async move |mut listener: Listener| {
+        let begin = self.spawn_listener(number, async move |mut listener: Listener| {
             while let Some(stream) = listener.accept().await {
                 port.put([Item { kind: Kind::Stream, to: number, value: streams.add(stream) }]);
-                port.space().await;
+                port.wait_for_space().await;
             }
         })?;
         self.with_node(call, async move |node| {
-            node.listen(&service).map_or_else(|error| failed(&error), begin)
+            node.listen(&service).map_or_else(|error| error_value(&error), begin)
         })
     }
 
@@ -91,7 +91,7 @@ impl NativeNode {
             node.ready().await;
             let to = to.parse::<NodeId>().map_err(|error| Error::Refused(error.to_string()));
             let connected = async { node.connect(to?, &service).await }.await;
-            connected.map_or_else(|error| failed(&error), |stream| streams.add(stream))
+            connected.map_or_else(|error| error_value(&error), |stream| streams.add(stream))
         })
     }
 
@@ -144,12 +144,12 @@ impl NativeNode {
         + Send
         + 'static,
     ) -> Result<()> {
-        let (found, port) = (self.streams.get(number), Arc::clone(&self.port));
-        started(runtime())?.spawn(async move {
-            let Some((stream, mut open)) = found else { return port.answer(call, Value::Null) };
-            let done = tokio::select! {
+        let (entry, port) = (self.streams.get(number), Arc::clone(&self.port));
+        or_throw(runtime())?.spawn(async move {
+            let Some((stream, mut open)) = entry else { return port.answer(call, Value::Null) };
+            let result = tokio::select! {
                 biased;
-                done = poll_fn(|context| poll(Pin::new(&mut *stream.lock()), context)) => done,
+                result = poll_fn(|context| poll(Pin::new(&mut *stream.lock()), context)) => result,
                 _closed = open.changed() => Ok(Value::Null),
             };
             let broken = |error: io::Error| {
@@ -157,7 +157,7 @@ impl NativeNode {
                 let code = if is_closed { "EPIPE" } else { "ECONNRESET" };
                 Value::Error(Failure::new(code, error.to_string()))
             };
-            port.answer(call, done.unwrap_or_else(broken));
+            port.answer(call, result.unwrap_or_else(broken));
         });
         Ok(())
     }

@@ -37,7 +37,7 @@ impl Failure {
     }
 
     /// Takes the text of an error that begins with its code, as Redis' do.
-    pub(crate) fn coded(text: impl Into<String>) -> Self {
+    pub(crate) fn from_text(text: impl Into<String>) -> Self {
         let text = text.into();
         let first = text.split(' ').next().unwrap_or_default();
         let is_code = !first.is_empty() && first.bytes().all(|b| b.is_ascii_uppercase());
@@ -60,9 +60,9 @@ impl Value {
     }
 
     /// Makes a reply a value. An error inside an array stays there; one that is the whole reply fails the call.
-    pub(crate) fn of_reply(reply: Reply, as_buffers: bool) -> Self {
+    pub(crate) fn from_reply(reply: Reply, as_buffers: bool) -> Self {
         let items = |items: Vec<Reply>| {
-            Self::Array(items.into_iter().map(|item| Self::of_reply(item, as_buffers)).collect())
+            Self::Array(items.into_iter().map(|item| Self::from_reply(item, as_buffers)).collect())
         };
         match reply {
             Reply::Ok => Self::Text(Bytes::from_static(b"OK")),
@@ -73,10 +73,10 @@ impl Value {
             Reply::Double(number) | Reply::Coordinate(number) => Self::Double(number),
             Reply::Text(text) => Self::Text(text.into()),
             Reply::Boolean(value) => Self::Number(i64::from(value)),
-            Reply::Published(_, reply) => Self::of_reply(*reply, as_buffers),
+            Reply::Published(_, reply) => Self::from_reply(*reply, as_buffers),
             Reply::Array(all) | Reply::Set(all) | Reply::Map(all) | Reply::Pairs(all) => items(all),
             Reply::Keyed(all) => items(Reply::in_pairs(all)),
-            Reply::Error(error) => Self::Error(Failure::coded(error.to_string())),
+            Reply::Error(error) => Self::Error(Failure::from_text(error.to_string())),
         }
     }
 

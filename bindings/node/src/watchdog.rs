@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::port::Port;
 
 /// How many checks fit into `cluster.session_timeout`. Checks are counted, not time, so a pause of the whole process is no stall.
-const CHECKS: u32 = 4;
+const CHECKS_PER_TIMEOUT: u32 = 4;
 
 /// What JavaScript and the watchdog of one node tell each other.
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub(crate) struct Liveness {
 
 impl Liveness {
     /// Notes that JavaScript runs.
-    pub(crate) fn note(&self) {
+    pub(crate) fn record_activity(&self) {
         self.has_run.store(true, Ordering::Relaxed);
         if *self.is_stalled.borrow() {
             self.woke.notify_one();
@@ -37,10 +37,11 @@ impl Liveness {
 
     /// Notes that a call has come, and waits until it may begin.
     pub(crate) async fn admit(&self) {
-        self.note();
+        self.record_activity();
         if *self.is_stalled.borrow() {
             // The sender is a field of this.
-            let _resumed = self.is_stalled.subscribe().wait_for(|is_so| !is_so).await.is_ok();
+            let _resumed =
+                self.is_stalled.subscribe().wait_for(|is_stalled| !is_stalled).await.is_ok();
         }
     }
 
@@ -49,7 +50,7 @@ impl Liveness {
         Arc::clone(&self.calls)
     }
 
-    fn take_sign(&self) -> bool {
+    fn take_activity(&self) -> bool {
         self.has_run.swap(false, Ordering::Relaxed) || Arc::strong_count(&self.calls) > 1
     }
 }
@@ -69,18 +70,18 @@ async fn check(node: &Node, port: &Port) {
     loop {
         port.ping();
         tokio::select! {
-            () = sleep(node.settings().duration(Setting::SessionTimeout) / CHECKS) => {}
+            () = sleep(node.settings().duration(Setting::SessionTimeout) / CHECKS_PER_TIMEOUT) => {}
             () = liveness.woke.notified() => {}
         }
-        if liveness.take_sign() {
-            if missed >= CHECKS {
+        if liveness.take_activity() {
+            if missed >= CHECKS_PER_TIMEOUT {
                 node.resume_program().await;
                 liveness.is_stalled.send_replace(false);
             }
             (since, missed) = (Instant::now(), 0);
         } else {
             missed = missed.saturating_add(1);
-            if missed >= CHECKS {
+            if missed >= CHECKS_PER_TIMEOUT {
                 liveness.is_stalled.send_replace(true);
                 node.stall_program(since);
             }

@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Where the threads begin that did not call [`seed`]. Zero: no seed was given.
-static OTHERS: AtomicU64 = AtomicU64::new(0);
+static DEFAULT_STATE: AtomicU64 = AtomicU64::new(0);
 
 /// Sets the second symbol's draws apart from the first one's.
-const APART: u64 = 0x6a09_e667_f3bc_c908;
+const SYSCALL_SALT: u64 = 0x6a09_e667_f3bc_c908;
 
 thread_local! {
     /// How far this thread has come by the first symbol. Zero: it has not drawn yet.
@@ -33,19 +33,19 @@ thread_local! {
 /// Draws everything from `seed` from now on. Threads that have drawn before keep what they have: call it first, and
 /// once in a process, on the thread that is to be repeated.
 pub fn seed(seed: u64) {
-    OTHERS.store(mixed(!seed) | 1, Ordering::SeqCst);
-    STATE.set(mixed(seed) | 1);
-    KEYS.set(mixed(seed ^ APART) | 1);
+    DEFAULT_STATE.store(mix(!seed) | 1, Ordering::SeqCst);
+    STATE.set(mix(seed) | 1);
+    KEYS.set(mix(seed ^ SYSCALL_SALT) | 1);
 }
 
 /// Has this thread's clocks stand at these times from now on: its wall clock so long after 1970, all others so long after the
 /// start of a machine. They move when they are set again, and not otherwise.
-pub fn set_clocks(wall: Duration, others: Duration) {
-    CLOCKS.set(Some((wall, others)));
+pub fn set_clocks(wall: Duration, monotonic: Duration) {
+    CLOCKS.set(Some((wall, monotonic)));
 }
 
 /// SplitMix64's output function (Steele, Lea, Flood 2014).
-const fn mixed(state: u64) -> u64 {
+const fn mix(state: u64) -> u64 {
     let state = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let state = (state ^ (state >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     state ^ (state >> 31)
@@ -53,13 +53,13 @@ const fn mixed(state: u64) -> u64 {
 
 /// Whether a seed has been given.
 fn is_seeded() -> bool {
-    OTHERS.load(Ordering::SeqCst) != 0
+    DEFAULT_STATE.load(Ordering::SeqCst) != 0
 }
 
-fn draw(state: &Cell<u64>, begin: u64) -> u64 {
-    let at = if state.get() == 0 { begin } else { state.get() };
-    state.set(at.wrapping_add(0x9e37_79b9_7f4a_7c15));
-    mixed(at)
+fn draw(state: &Cell<u64>, initial: u64) -> u64 {
+    let current = if state.get() == 0 { initial } else { state.get() };
+    state.set(current.wrapping_add(0x9e37_79b9_7f4a_7c15));
+    mix(current)
 }
 
 fn fill(buffer: &mut [u8], mut draw: impl FnMut() -> u64) {
@@ -82,8 +82,8 @@ pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: u32) -
     }
     // SAFETY: the caller promises that the buffer can be written.
     let buffer = unsafe { std::slice::from_raw_parts_mut(buffer, length) };
-    let begin = OTHERS.load(Ordering::SeqCst);
-    fill(buffer, || STATE.with(|state| draw(state, begin)));
+    let initial = DEFAULT_STATE.load(Ordering::SeqCst);
+    fill(buffer, || STATE.with(|state| draw(state, initial)));
     isize::try_from(length).unwrap_or(-1)
 }
 
@@ -92,40 +92,42 @@ type ClockGettime = unsafe extern "C" fn(libc::clockid_t, *mut libc::timespec) -
 
 /// The C library's own function, behind the one defined here. No lock guards it, for a lock's own wait is a system call.
 #[expect(unsafe_code, reason = "a C symbol is looked up")]
-fn real(name: &CStr, found: &AtomicPtr<c_void>) -> *mut c_void {
-    let mut function = found.load(Ordering::Acquire);
+fn libc_symbol(name: &CStr, cache: &AtomicPtr<c_void>) -> *mut c_void {
+    let mut function = cache.load(Ordering::Acquire);
     if function.is_null() {
         // SAFETY: the name ends with a zero.
         function = unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr()) };
         assert!(!function.is_null(), "this C library has no {name:?}");
-        found.store(function, Ordering::Release);
+        cache.store(function, Ordering::Release);
     }
     function
 }
 
 #[expect(unsafe_code, reason = "a C symbol is used")]
 fn real_syscall() -> Syscall {
-    static FOUND: AtomicPtr<c_void> = AtomicPtr::new(null_mut());
+    static CACHE: AtomicPtr<c_void> = AtomicPtr::new(null_mut());
     // SAFETY: the C library's function of this name has this type.
-    unsafe { std::mem::transmute::<*mut c_void, Syscall>(real(c"syscall", &FOUND)) }
+    unsafe { std::mem::transmute::<*mut c_void, Syscall>(libc_symbol(c"syscall", &CACHE)) }
 }
 
 #[expect(unsafe_code, reason = "a C symbol is used")]
 fn real_clock_gettime() -> ClockGettime {
-    static FOUND: AtomicPtr<c_void> = AtomicPtr::new(null_mut());
+    static CACHE: AtomicPtr<c_void> = AtomicPtr::new(null_mut());
     // SAFETY: the C library's function of this name has this type.
-    unsafe { std::mem::transmute::<*mut c_void, ClockGettime>(real(c"clock_gettime", &FOUND)) }
+    unsafe {
+        std::mem::transmute::<*mut c_void, ClockGettime>(libc_symbol(c"clock_gettime", &CACHE))
+    }
 }
 
 /// What a clock of this thread reads, if it is not the system's.
-fn read(clock: libc::clockid_t) -> Option<Duration> {
-    let (wall, others) = CLOCKS.get()?;
+fn simulated_time(clock: libc::clockid_t) -> Option<Duration> {
+    let (wall, monotonic) = CLOCKS.get()?;
     match clock {
         libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => Some(wall),
         libc::CLOCK_MONOTONIC
         | libc::CLOCK_MONOTONIC_COARSE
         | libc::CLOCK_MONOTONIC_RAW
-        | libc::CLOCK_BOOTTIME => Some(others),
+        | libc::CLOCK_BOOTTIME => Some(monotonic),
         // The CPU time of a process or a thread cannot be set.
         _ => None,
     }
@@ -138,14 +140,14 @@ fn read(clock: libc::clockid_t) -> Option<Duration> {
 #[expect(unsafe_code, reason = "a C symbol is defined, and C's structure written")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
-    let Some(at) = read(clock) else {
+    let Some(now) = simulated_time(clock) else {
         // SAFETY: the caller's promise is handed on.
         return unsafe { real_clock_gettime()(clock, time) };
     };
     // SAFETY: the caller promises that it can be written.
     let time = unsafe { &mut *time };
-    time.tv_sec = i64::try_from(at.as_secs()).unwrap_or(i64::MAX);
-    time.tv_nsec = at.subsec_nanos().into();
+    time.tv_sec = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    time.tv_nsec = now.subsec_nanos().into();
     0
 }
 
@@ -171,8 +173,8 @@ pub unsafe extern "C" fn syscall(
     }
     // SAFETY: the caller promises that the buffer, the first argument, can be written.
     let buffer = unsafe { std::slice::from_raw_parts_mut(a as *mut u8, b) };
-    let begin = OTHERS.load(Ordering::SeqCst) ^ APART;
-    fill(buffer, || KEYS.with(|state| draw(state, begin)));
+    let initial = DEFAULT_STATE.load(Ordering::SeqCst) ^ SYSCALL_SALT;
+    fill(buffer, || KEYS.with(|state| draw(state, initial)));
     c_long::try_from(b).unwrap_or(-1)
 }
 
@@ -183,23 +185,23 @@ mod tests {
     use std::time::{Duration, Instant, SystemTime};
 
     /// There is one seed in a process: one test at a time gives it.
-    static SEEDING: Mutex<()> = Mutex::new(());
+    static SEED_LOCK: Mutex<()> = Mutex::new(());
 
-    fn order() -> Vec<u32> {
+    fn hash_order() -> Vec<u32> {
         let map: HashMap<u32, ()> = (0..100).map(|n| (n, ())).collect();
         map.into_keys().collect()
     }
 
     #[test]
     fn a_seed_gives_hash_maps_their_order() {
-        let _alone = SEEDING.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = |seed| {
+        let _guard = SEED_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let run_seeded = |seed| {
             super::seed(seed);
-            std::thread::spawn(order).join().expect("no panic")
+            std::thread::spawn(hash_order).join().expect("no panic")
         };
-        let first = fresh(7);
-        assert_eq!(first, fresh(7));
-        assert_ne!(first, fresh(8));
+        let first = run_seeded(7);
+        assert_eq!(first, run_seeded(7));
+        assert_ne!(first, run_seeded(8));
     }
 
     /// Asks the kernel as `ring` does.
@@ -214,38 +216,38 @@ mod tests {
 
     #[test]
     fn keys_follow_from_the_seed_and_shift_no_other_draw() {
-        let _alone = SEEDING.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = |seed, keys| {
+        let _guard = SEED_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let run_seeded = |seed, keys| {
             let run = move || {
                 super::seed(seed);
-                ((0..keys).map(|_| key()).collect::<Vec<_>>(), order())
+                ((0..keys).map(|_| key()).collect::<Vec<_>>(), hash_order())
             };
             std::thread::spawn(run).join().expect("no panic")
         };
-        let (keys, first) = fresh(7, 2);
+        let (keys, first) = run_seeded(7, 2);
         assert_ne!(keys[0], keys[1]);
-        assert_eq!(fresh(7, 2), (keys.clone(), first.clone()));
-        assert_ne!(fresh(8, 2).0, keys);
-        assert_eq!(fresh(7, 0).1, first);
+        assert_eq!(run_seeded(7, 2), (keys.clone(), first.clone()));
+        assert_ne!(run_seeded(8, 2).0, keys);
+        assert_eq!(run_seeded(7, 0).1, first);
         // Other calls reach the kernel, and its errors the caller.
         #[expect(unsafe_code, reason = "the symbol is called as a library would")]
         // SAFETY: neither call reads or writes memory.
-        let (own, wrong) = unsafe { (libc::syscall(libc::SYS_getpid), libc::syscall(-1)) };
-        assert_eq!(u32::try_from(own), Ok(std::process::id()));
-        assert_eq!(wrong, -1);
+        let (pid, invalid) = unsafe { (libc::syscall(libc::SYS_getpid), libc::syscall(-1)) };
+        assert_eq!(u32::try_from(pid), Ok(std::process::id()));
+        assert_eq!(invalid, -1);
         assert_eq!(std::io::Error::last_os_error().raw_os_error(), Some(libc::ENOSYS));
     }
 
     #[test]
-    fn what_a_thread_draws_does_not_depend_on_other_threads() {
-        let _alone = SEEDING.lock().unwrap_or_else(PoisonError::into_inner);
+    fn random_values_do_not_depend_on_other_threads() {
+        let _guard = SEED_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let run = |others| {
             std::thread::spawn(move || {
                 super::seed(7);
                 for _ in 0..others {
-                    std::thread::spawn(order).join().expect("no panic");
+                    std::thread::spawn(hash_order).join().expect("no panic");
                 }
-                order()
+                hash_order()
             })
             .join()
             .expect("no panic")
@@ -255,20 +257,20 @@ mod tests {
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the machine's clocks are what is looked at")]
-    fn a_threads_clocks_stand_where_they_are_set_and_those_of_others_go_on() {
+    fn set_clocks_freezes_only_the_calling_thread() {
         let wall = || SystemTime::UNIX_EPOCH.elapsed().expect("after 1970");
         let (before, second) = (wall(), Duration::from_secs(1));
         std::thread::spawn(move || {
             super::set_clocks(second, second);
-            let begun = Instant::now();
+            let start = Instant::now();
             std::thread::sleep(Duration::from_millis(2));
-            assert_eq!((wall(), begun.elapsed()), (second, Duration::ZERO));
+            assert_eq!((wall(), start.elapsed()), (second, Duration::ZERO));
             super::set_clocks(3 * second, 7 * second);
-            assert_eq!((wall(), begun.elapsed()), (3 * second, 6 * second));
+            assert_eq!((wall(), start.elapsed()), (3 * second, 6 * second));
             let others = std::thread::spawn(move || {
-                let begun = Instant::now();
+                let start = Instant::now();
                 std::thread::sleep(Duration::from_millis(2));
-                (wall(), begun.elapsed())
+                (wall(), start.elapsed())
             });
             let (wall, elapsed) = others.join().expect("no panic");
             assert!(wall >= before && elapsed >= Duration::from_millis(2), "{wall:?} {elapsed:?}");

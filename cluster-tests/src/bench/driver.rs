@@ -11,7 +11,7 @@ use quorate::presence::driver::{Conditions, Listing, Order, Row, Sort};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::compat::driver::{Ground, done, listing, nodes, same};
+use crate::compat::driver::{Backend, context, ensure_eq, listing, start_nodes};
 use crate::harness::failure::Outcome;
 use crate::harness::figures;
 use crate::harness::process::{RedisServer, redis_server};
@@ -32,39 +32,39 @@ pub struct Line {
 }
 
 /// A question, and how many rows are its answer.
-struct Question {
+struct QueryCase {
     name: &'static str,
     conditions: Conditions,
     sort: Sort,
-    is_one: bool,
+    is_find_one: bool,
 }
 
-fn questions() -> [Question; 4] {
+fn query_cases() -> [QueryCase; 4] {
     let open = || Conditions::none().and("locked", false).and("name", "game").and("private", false);
     [
-        Question {
+        QueryCase {
             name: "findOne by id",
             conditions: Conditions::none().and("roomId", "room-42"),
             sort: Sort::none(),
-            is_one: true,
+            is_find_one: true,
         },
-        Question {
+        QueryCase {
             name: "findOne to join",
             conditions: open().and("mode", "mode-7"),
             sort: Sort::none().by("clients", Order::Descending),
-            is_one: true,
+            is_find_one: true,
         },
-        Question {
+        QueryCase {
             name: "query of a mode",
             conditions: open().and("mode", "mode-7"),
             sort: Sort::none().by("clients", Order::Descending),
-            is_one: false,
+            is_find_one: false,
         },
-        Question {
+        QueryCase {
             name: "query of all",
             conditions: Conditions::none(),
             sort: Sort::none().by("clients", Order::Ascending),
-            is_one: false,
+            is_find_one: false,
         },
     ]
 }
@@ -77,7 +77,7 @@ fn room(number: usize, clients: u32) -> Outcome<Row> {
         public_address: "127.0.0.1:2568".to_owned(),
         ..listing(&format!("room-{number}"), &format!("process-{}", number % 8))
     };
-    done("a row", Row::try_from(&listing))
+    context("a row", Row::try_from(&listing))
 }
 
 /// Measures all drivers, and prints the table.
@@ -85,26 +85,26 @@ fn room(number: usize, clients: u32) -> Outcome<Row> {
 /// # Errors
 /// When a driver fails, or two drivers differ.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
-    let nodes = nodes(3).await?;
-    let mut grounds = vec![Ground::local(), Ground::cluster(&nodes)];
+    let nodes = start_nodes(3).await?;
+    let mut backends = vec![Backend::local(), Backend::cluster(&nodes)];
     let server = match redis_server() {
         Some(program) => Some(RedisServer::start(&program).await?),
         None => {
-            figures::left_out("redis, because no redis-server is in the search path");
+            figures::skipped("redis, because no redis-server is in the search path");
             None
         }
     };
     if let Some(server) = &server {
-        grounds.insert(0, Ground::redis(server)?);
+        backends.insert(0, Backend::redis(server)?);
     }
-    for ground in &grounds {
+    for backend in &backends {
         for number in 0..line.rooms {
-            done("insert", ground.at(number).insert(&room(number, 0)?).await)?;
+            context("insert", backend.at(number).insert(&room(number, 0)?).await)?;
         }
     }
     let mut table = Table::default();
-    for question in questions() {
-        let mut times = vec![Vec::new(); grounds.len()];
+    for case in query_cases() {
+        let mut times = vec![Vec::new(); backends.len()];
         let mut next = 0usize;
         for round in 0..line.rounds {
             let mut answers = Vec::new();
@@ -114,21 +114,24 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
             next += line.changes;
             let clients = u32::try_from(round % 15).unwrap_or_default();
             // In turn, and each of them first as often as the others.
-            for place in (0..grounds.len()).map(|place| (place + round) % grounds.len()) {
-                let (ground, times) = (&grounds[place], &mut times[place]);
+            for index in (0..backends.len()).map(|index| (index + round) % backends.len()) {
+                let (backend, times) = (&backends[index], &mut times[index]);
                 for number in &changed {
-                    done("persist", ground.at(*number).persist(&room(*number, clients)?).await)?;
+                    context(
+                        "persist",
+                        backend.at(*number).persist(&room(*number, clients)?).await,
+                    )?;
                 }
-                let begun = Instant::now();
-                let answer = ask(ground, round, &question).await?;
-                times.push(begun.elapsed());
+                let start = Instant::now();
+                let answer = run_query(backend, round, &case).await?;
+                times.push(start.elapsed());
                 answers.push(answer);
             }
             answers.dedup();
-            same("different answers", answers.len(), 1)?;
+            ensure_eq("different answers", answers.len(), 1)?;
         }
-        for (ground, times) in grounds.iter().zip(times) {
-            table.add_times(question.name, ground.name, times);
+        for (backend, times) in backends.iter().zip(times) {
+            table.add_times(case.name, backend.name, times);
         }
     }
     table.print();
@@ -139,12 +142,12 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
 }
 
 /// Asks one driver; gives how many rows it gave.
-async fn ask(ground: &Ground, round: usize, question: &Question) -> Outcome<usize> {
-    let Question { name, conditions, sort, is_one } = question;
-    let driver = ground.at(round);
-    if *is_one {
-        let found = done(name, driver.find_one(conditions, sort).await)?;
+async fn run_query(backend: &Backend, round: usize, case: &QueryCase) -> Outcome<usize> {
+    let QueryCase { name, conditions, sort, is_find_one } = case;
+    let driver = backend.at(round);
+    if *is_find_one {
+        let found = context(name, driver.find_one(conditions, sort).await)?;
         return Ok(usize::from(found.is_some()));
     }
-    Ok(done(name, driver.query(conditions, sort).await)?.len())
+    Ok(context(name, driver.query(conditions, sort).await)?.len())
 }

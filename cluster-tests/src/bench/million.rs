@@ -19,19 +19,19 @@ use crate::harness::reply::Reply;
 use crate::harness::table::Table;
 
 /// How many keys one request sets.
-const BATCH: usize = 500;
+const KEYS_PER_REQUEST: usize = 500;
 /// How many requests are under way at once.
-const WINDOW: usize = 16;
+const MAX_IN_FLIGHT: usize = 16;
 
 /// How many keys expire at one moment, and how many seconds after the first of them is written.
-const DUE: usize = 100_000;
-const DUE_AFTER: u64 = 15;
-const DUE_DEADLINE: Duration = Duration::from_secs(60);
+const EXPIRING_KEYS: usize = 100_000;
+const TTL_SECS: u64 = 15;
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many keys the measured writes go to.
-const MEASURED: usize = 1000;
+const TIMED_KEYS: usize = 1000;
 
 /// The one column of the table.
-const SIDE: &str = "quorate";
+const COLUMN: &str = "quorate";
 /// A snapshot each 8 MiB of the log, so that some are taken while writes are measured.
 const CONFIG: &str = "[consensus]\nsnapshot_log_bytes = \"8 MiB\"\n";
 
@@ -58,7 +58,7 @@ pub struct Line {
 /// When the harness itself fails, or something that was promised is not kept.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let mut cluster = Cluster::start_with(line.nodes, |index, options, folder| {
-        options.keep_in(&data_of(folder, index));
+        options.set_data_dir(&data_dir(folder, index));
         options.configure(folder, CONFIG)
     })
     .await?;
@@ -71,7 +71,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let mut table = Table::default();
     table.add(
         &format!("ms to write {} keys", line.keys),
-        SIDE,
+        COLUMN,
         start.elapsed().as_secs_f64() * 1e3,
     );
     // Until logs are cut and buffers are given back.
@@ -80,12 +80,12 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     for (before, after) in before.iter().zip(&after) {
         table.add(
             "bytes a key in each node",
-            SIDE,
+            COLUMN,
             after.saturating_sub(*before) as f64 / line.keys as f64,
         );
     }
-    delays(&cluster, line, &mut table).await?;
-    expire(&cluster, &mut table).await?;
+    measure_latency(&cluster, line, &mut table).await?;
+    measure_expiry(&cluster, &mut table).await?;
     for node in &mut cluster.nodes {
         node.process.signal(Signal::Kill)?;
     }
@@ -94,7 +94,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn data_of(folder: &Path, index: usize) -> PathBuf {
+fn data_dir(folder: &Path, index: usize) -> PathBuf {
     folder.join(format!("data{}", index + 1))
 }
 
@@ -106,27 +106,28 @@ fn resident(cluster: &Cluster) -> Outcome<Vec<u64>> {
 async fn fill(address: SocketAddr, line: &Line) -> Outcome {
     let mut client = Client::connect(address).await?;
     let numbers: Vec<usize> = (0..line.keys).collect();
-    let mut waiting = 0;
-    for batch in numbers.chunks(BATCH) {
-        let pairs: Vec<(String, String)> = batch.iter().map(|n| pair(*n, line.value)).collect();
+    let mut in_flight = 0;
+    for batch in numbers.chunks(KEYS_PER_REQUEST) {
+        let pairs: Vec<(String, String)> =
+            batch.iter().map(|n| key_value(*n, line.value)).collect();
         let mut words: Vec<&[u8]> = vec![b"MSET"];
         for (key, value) in &pairs {
             words.extend([key.as_bytes(), value.as_bytes()]);
         }
         client.send(&encode(&words)).await?;
-        waiting += 1;
-        if waiting == WINDOW {
-            taken(&mut client).await?;
-            waiting -= 1;
+        in_flight += 1;
+        if in_flight == MAX_IN_FLIGHT {
+            expect_ok(&mut client).await?;
+            in_flight -= 1;
         }
     }
-    for _ in 0..waiting {
-        taken(&mut client).await?;
+    for _ in 0..in_flight {
+        expect_ok(&mut client).await?;
     }
     Ok(())
 }
 
-async fn taken(client: &mut Client) -> Outcome {
+async fn expect_ok(client: &mut Client) -> Outcome {
     match client.next(REPLY_DEADLINE).await? {
         Arrival::Reply(reply) if reply.error_text().is_none() => Ok(()),
         other @ (Arrival::Reply(_) | Arrival::Closed | Arrival::Nothing) => {
@@ -135,7 +136,7 @@ async fn taken(client: &mut Client) -> Outcome {
     }
 }
 
-fn pair(number: usize, length: usize) -> (String, String) {
+fn key_value(number: usize, length: usize) -> (String, String) {
     (format!("key:{number:09}"), format!("{number:0length$}"))
 }
 
@@ -143,46 +144,45 @@ fn pair(number: usize, length: usize) -> (String, String) {
 async fn write_for(address: SocketAddr, time: Duration) -> Outcome<Vec<Duration>> {
     let mut client = Client::connect(address).await?;
     let end = Instant::now() + time;
-    let mut delays = Vec::new();
+    let mut latencies = Vec::new();
     let value = "y".repeat(100);
     while Instant::now() < end {
         let sent = Instant::now();
-        let reply = client.ask(&format!("SET other:{} {value}", delays.len() % MEASURED)).await?;
+        let reply =
+            client.ask(&format!("SET other:{} {value}", latencies.len() % TIMED_KEYS)).await?;
         if let Some(text) = reply.error_text() {
             return Err(Failure::new(text));
         }
-        delays.push(sent.elapsed());
+        latencies.push(sent.elapsed());
     }
-    Ok(delays)
+    Ok(latencies)
 }
 
 /// Writes slowly, which moves no log to its limit, and then so much that snapshots are taken.
-async fn delays(cluster: &Cluster, line: &Line, table: &mut Table) -> Outcome {
+async fn measure_latency(cluster: &Cluster, line: &Line, table: &mut Table) -> Outcome {
     let time = Duration::from_secs_f64(line.time);
     let leader = cluster.leader().await?;
     let Some(node) = cluster.nodes.get(leader) else { return Err(Failure::new("no leader")) };
-    let calm = write_for(node.resp, time).await?;
-    let writing = tokio::spawn(write_for(node.resp, time));
-    let folder = data_of(cluster.folder.path(), leader);
-    let taking = tokio::spawn(async move { snapshots(&folder, time).await });
-    let seen = load(node, time).await;
-    let under = writing.await.map_err(|error| Failure::new(error.to_string()))??;
-    let taken = taking.await.map_err(|error| Failure::new(error.to_string()))??;
-    seen?;
-    table.add_times("a write without a snapshot", SIDE, calm);
-    if taken.is_empty() {
-        figures::left_out(
-            "the delay while a snapshot is taken, because none was; give more --time",
-        );
+    let baseline = write_for(node.resp, time).await?;
+    let writer = tokio::spawn(write_for(node.resp, time));
+    let folder = data_dir(cluster.folder.path(), leader);
+    let watcher = tokio::spawn(async move { time_snapshots(&folder, time).await });
+    let fill_result = fill_log(node, time).await;
+    let under_load = writer.await.map_err(|error| Failure::new(error.to_string()))??;
+    let snapshot_times = watcher.await.map_err(|error| Failure::new(error.to_string()))??;
+    fill_result?;
+    table.add_times("a write without a snapshot", COLUMN, baseline);
+    if snapshot_times.is_empty() {
+        figures::skipped("the delay while a snapshot is taken, because none was; give more --time");
     } else {
-        table.add_times("a write during snapshots", SIDE, under);
-        table.add_times("a snapshot on disk", SIDE, taken);
+        table.add_times("a write during snapshots", COLUMN, under_load);
+        table.add_times("a snapshot on disk", COLUMN, snapshot_times);
     }
     Ok(())
 }
 
 /// Lets as many keys as [`DUE`] expire at one moment while writes go on: this must not change the leader.
-async fn expire(cluster: &Cluster, table: &mut Table) -> Outcome {
+async fn measure_expiry(cluster: &Cluster, table: &mut Table) -> Outcome {
     let Some(node) = cluster.nodes.first() else { return Err(Failure::new("no node")) };
     let mut client = node.client().await?;
     let now = client.ask("TIME").await?;
@@ -191,33 +191,39 @@ async fn expire(cluster: &Cluster, table: &mut Table) -> Outcome {
     let seconds: u64 = first
         .and_then(|text| text.parse().ok())
         .ok_or_else(|| Failure::new(format!("TIME gave {now}")))?;
-    let (due, before) = ((seconds + DUE_AFTER).to_string(), term(cluster).await?);
-    let sums = |reply: Reply| reply.integer().and_then(|keys| usize::try_from(keys).ok());
+    let (due, before) = ((seconds + TTL_SECS).to_string(), term(cluster).await?);
+    let key_count = |reply: Reply| reply.integer().and_then(|keys| usize::try_from(keys).ok());
     // Some of those that are measured may be written for the first time from now on.
-    let others = sums(client.ask("DBSIZE").await?).unwrap_or_default() + MEASURED;
-    let keys: Vec<String> = (0..DUE).map(|number| format!("due:{number}")).collect();
-    for batch in keys.chunks(BATCH) {
+    let others = key_count(client.ask("DBSIZE").await?).unwrap_or_default() + TIMED_KEYS;
+    let keys: Vec<String> = (0..EXPIRING_KEYS).map(|number| format!("due:{number}")).collect();
+    for batch in keys.chunks(KEYS_PER_REQUEST) {
         for key in batch {
             client.send(&encode(&[b"SET", key.as_bytes(), b"x", b"EXAT", due.as_bytes()])).await?;
         }
         for _ in batch {
-            taken(&mut client).await?;
+            expect_ok(&mut client).await?;
         }
     }
-    let writing = tokio::spawn(write_for(node.resp, Duration::from_secs(DUE_AFTER + 2)));
-    wait_for("the keys to expire", DUE_DEADLINE, || async {
+    let writer = tokio::spawn(write_for(node.resp, Duration::from_secs(TTL_SECS + 2)));
+    wait_for("the keys to expire", EXPIRY_TIMEOUT, || async {
         let mut client = node.client().await?;
-        match sums(client.ask("DBSIZE").await?) {
+        match key_count(client.ask("DBSIZE").await?) {
             Some(keys) if keys <= others => Ok(()),
             keys => Err(Failure::new(format!("{keys:?} keys, of which at most {others} stay"))),
         }
     })
     .await?;
-    let delays = writing.await.map_err(|error| Failure::new(error.to_string()))??;
-    table.add_times(&format!("a write while {DUE} keys expire at once"), SIDE, delays);
+    let latencies = writer.await.map_err(|error| Failure::new(error.to_string()))??;
+    table.add_times(
+        &format!("a write while {EXPIRING_KEYS} keys expire at once"),
+        COLUMN,
+        latencies,
+    );
     let after = term(cluster).await?;
     if after != before {
-        return Err(Failure::new(format!("term {before} became {after} while {DUE} keys expired")));
+        return Err(Failure::new(format!(
+            "term {before} became {after} while {EXPIRING_KEYS} keys expired"
+        )));
     }
     Ok(())
 }
@@ -231,29 +237,29 @@ async fn term(cluster: &Cluster) -> Outcome<u64> {
 }
 
 /// Looks each millisecond whether a snapshot is being written, and returns how long each took.
-async fn snapshots(folder: &Path, time: Duration) -> Outcome<Vec<Duration>> {
+async fn time_snapshots(folder: &Path, time: Duration) -> Outcome<Vec<Duration>> {
     let end = Instant::now() + time;
-    let (mut taken, mut begun) = (Vec::new(), None);
+    let (mut snapshot_times, mut started) = (Vec::new(), None);
     while Instant::now() < end {
-        let mut is_there = false;
+        let mut is_writing = false;
         for entry in std::fs::read_dir(folder)? {
-            is_there |= entry?.file_name().to_string_lossy().ends_with(".part");
+            is_writing |= entry?.file_name().to_string_lossy().ends_with(".part");
         }
-        match (is_there, begun) {
-            (true, None) => begun = Some(Instant::now()),
+        match (is_writing, started) {
+            (true, None) => started = Some(Instant::now()),
             (false, Some(since)) => {
-                taken.push(since.elapsed());
-                begun = None;
+                snapshot_times.push(since.elapsed());
+                started = None;
             }
             _ => {}
         }
         sleep(Duration::from_millis(1)).await;
     }
-    Ok(taken)
+    Ok(snapshot_times)
 }
 
 /// Fills the log again and again.
-async fn load(node: &Node, time: Duration) -> Outcome {
+async fn fill_log(node: &Node, time: Duration) -> Outcome {
     let end = Instant::now() + time;
     let mut client = node.client().await?;
     let value = "z".repeat(64 * 1024);
@@ -266,12 +272,12 @@ async fn load(node: &Node, time: Duration) -> Outcome {
 /// Starts all nodes from disk and reads some keys back.
 async fn restart(cluster: &mut Cluster, line: &Line, table: &mut Table) -> Outcome {
     let start = Instant::now();
-    cluster.start_again().await?;
-    table.add("ms from the start until all serve", SIDE, start.elapsed().as_secs_f64() * 1e3);
+    cluster.restart().await?;
+    table.add("ms from the start until all serve", COLUMN, start.elapsed().as_secs_f64() * 1e3);
     for node in &cluster.nodes {
         let mut client = node.client().await?;
         for number in [0, line.keys / 2, line.keys.saturating_sub(1)] {
-            let (key, value) = pair(number, line.value);
+            let (key, value) = key_value(number, line.value);
             let reply = client.ask(&format!("GET {key}")).await?;
             if reply.bytes() != Some(value.as_bytes()) {
                 return Err(Failure::new(format!("{key} is {reply} after the restart")));

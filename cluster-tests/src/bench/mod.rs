@@ -14,7 +14,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use crate::harness::failure::Outcome;
-use crate::harness::process::suite;
+use crate::harness::process::exec_suite;
 
 /// The benchmarks.
 #[derive(Debug, clap::Subcommand)]
@@ -54,7 +54,7 @@ impl Bench {
             Self::Loads(line) => loads::run(line).await,
             Self::Million(line) => million::run(line).await,
             Self::Observers(line) => observers::run(line).await,
-            Self::Other(words) => suite("bench", words),
+            Self::Other(words) => exec_suite("bench", words),
         }
     }
 }

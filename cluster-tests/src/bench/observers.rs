@@ -27,7 +27,7 @@ use crate::harness::table::Table;
 /// Observers inside this process, which measure the lag.
 const PROBES_MAX: usize = 2;
 /// Between two looks at the state of a probe.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Clients that share the load.
 const CLIENTS: usize = 8;
 
@@ -54,8 +54,8 @@ struct Round {
     observers: usize,
     writes: usize,
     /// The leader's processor time for each write, and without what it takes when idle.
-    whole: Duration,
-    net: Duration,
+    gross_cpu: Duration,
+    net_cpu: Duration,
     lags: Vec<Duration>,
 }
 
@@ -73,20 +73,20 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let sides = line.counts.len();
     let rounds = figures::rounds("observers", line.rounds * sides, async |number| {
         // Every second turn goes the other way, so that no side is always the first.
-        let (turn, at) = ((number - 1) / sides, (number - 1) % sides);
-        let at = if turn.is_multiple_of(2) { at } else { sides - 1 - at };
-        measure(line, line.counts.get(at).copied().unwrap_or_default()).await
+        let (pass, index) = ((number - 1) / sides, (number - 1) % sides);
+        let index = if pass.is_multiple_of(2) { index } else { sides - 1 - index };
+        measure(line, line.counts.get(index).copied().unwrap_or_default()).await
     })
     .await;
     let mut table = Table::default();
-    for Round { observers, whole, net, lags, .. } in rounds.passed {
+    for Round { observers, gross_cpu, net_cpu, lags, .. } in rounds.passed {
         let side = format!("{observers} observers");
-        table.add("the leader's processor µs a write", &side, whole.as_secs_f64() * 1e6);
-        table.add("the same, less what it takes when idle", &side, net.as_secs_f64() * 1e6);
+        table.add("the leader's processor µs a write", &side, gross_cpu.as_secs_f64() * 1e6);
+        table.add("the same, less what it takes when idle", &side, net_cpu.as_secs_f64() * 1e6);
         table.add_times("lag", &side, lags);
     }
     table.print();
-    Ok(figures::exit(rounds.failed))
+    Ok(figures::exit_code(rounds.failed))
 }
 
 async fn measure(line: &Line, observers: usize) -> Outcome<Round> {
@@ -95,13 +95,13 @@ async fn measure(line: &Line, observers: usize) -> Outcome<Round> {
     for _ in probes..observers {
         cluster.join().await?;
     }
-    let mut inside = Vec::new();
+    let mut embedded = Vec::new();
     for _ in 0..probes {
-        inside.push(cluster.join_inside(Config::default()).await?);
+        embedded.push(cluster.join_in_process(Config::default()).await?);
     }
-    settled(&cluster, 3 + observers).await?;
-    let round = measure_settled(line, &cluster, observers, &inside).await;
-    for node in inside {
+    wait_until_settled(&cluster, 3 + observers).await?;
+    let round = measure_settled(line, &cluster, observers, &embedded).await;
+    for node in embedded {
         node.leave().await;
     }
     round
@@ -111,7 +111,7 @@ async fn measure_settled(
     line: &Line,
     cluster: &Cluster,
     observers: usize,
-    inside: &[Node],
+    embedded: &[Node],
 ) -> Outcome<Round> {
     let time = Duration::from_secs_f64(line.time);
     let leader = cluster.leader().await?;
@@ -119,7 +119,7 @@ async fn measure_settled(
     let before = node.process.processor_time()?;
     sleep(time / 2).await;
     let idle = (node.process.processor_time()? - before) * 2;
-    let lags = tokio::spawn(lags(node.resp, inside.to_vec(), time));
+    let lags = tokio::spawn(measure_lags(node.resp, embedded.to_vec(), time));
     let before = node.process.processor_time()?;
     let writes = write_steadily(node.resp, line.rate, time).await;
     let busy = node.process.processor_time()? - before;
@@ -128,18 +128,18 @@ async fn measure_settled(
     if cluster.leader().await? != leader {
         return Err(Failure::new("the leader has changed meanwhile"));
     }
-    let each = |time: Duration| time / u32::try_from(writes).unwrap_or(u32::MAX).max(1);
-    let (whole, net) = (each(busy), each(busy.saturating_sub(idle)));
-    Ok(Round { observers, writes, whole, net, lags })
+    let per_write = |time: Duration| time / u32::try_from(writes).unwrap_or(u32::MAX).max(1);
+    let (gross_cpu, net_cpu) = (per_write(busy), per_write(busy.saturating_sub(idle)));
+    Ok(Round { observers, writes, gross_cpu, net_cpu, lags })
 }
 
 /// Waits until every node knows of all `count` and three vote.
-async fn settled(cluster: &Cluster, count: usize) -> Outcome {
+async fn wait_until_settled(cluster: &Cluster, count: usize) -> Outcome {
     wait_for("everybody to know everybody", FORM_DEADLINE, || async {
         for node in &cluster.nodes {
             let status = node.status().await?;
-            let length = |at: &str| {
-                status.pointer(at).and_then(serde_json::Value::as_array).map_or(0, Vec::len)
+            let length = |pointer: &str| {
+                status.pointer(pointer).and_then(serde_json::Value::as_array).map_or(0, Vec::len)
             };
             let (members, voters) = (length("/members"), length("/voters"));
             if (members, voters) != (count, 3) {
@@ -184,7 +184,11 @@ async fn write_steadily(address: SocketAddr, rate: u32, time: Duration) -> Outco
 }
 
 /// Writes a number every 20 ms and measures how long after its acknowledgement each probe sees it.
-async fn lags(address: SocketAddr, probes: Vec<Node>, time: Duration) -> Outcome<Vec<Duration>> {
+async fn measure_lags(
+    address: SocketAddr,
+    probes: Vec<Node>,
+    time: Duration,
+) -> Outcome<Vec<Duration>> {
     let end = Instant::now() + time;
     let mut client = Client::connect(address).await?;
     let mut lags = Vec::new();
@@ -197,11 +201,11 @@ async fn lags(address: SocketAddr, probes: Vec<Node>, time: Duration) -> Outcome
             return Err(Failure::new(text));
         }
         let acknowledged = Instant::now();
-        let mut looks = JoinSet::new();
+        let mut polls = JoinSet::new();
         for probe in probes.clone() {
-            looks.spawn(async move { sees(&probe, number, acknowledged).await });
+            polls.spawn(async move { wait_until_visible(&probe, number, acknowledged).await });
         }
-        while let Some(lag) = looks.join_next().await {
+        while let Some(lag) = polls.join_next().await {
             lags.push(lag.map_err(|error| Failure::new(error.to_string()))??);
         }
     }
@@ -209,21 +213,21 @@ async fn lags(address: SocketAddr, probes: Vec<Node>, time: Duration) -> Outcome
 }
 
 /// Waits until `probe` sees `number` in its own state, and returns how long after `since` that was.
-async fn sees(probe: &Node, number: u64, since: Instant) -> Outcome<Duration> {
+async fn wait_until_visible(probe: &Node, number: u64, since: Instant) -> Outcome<Duration> {
     let get = Command::parse(&["GET".into(), "probe".into()]);
     let get = get.map_err(|error| Failure::new(format!("{error:?}")))?;
     let request = [Request::One(Operation::new(0, get))];
-    let wanted = Reply::Bulk(number.to_string().into());
+    let expected = Reply::Bulk(number.to_string().into());
     loop {
         let replies = probe.read(&request, Consistency::Local).await;
         let replies = replies.map_err(|error| Failure::new(error.to_string()))?;
-        if replies.first() == Some(&wanted) {
+        if replies.first() == Some(&expected) {
             return Ok(since.elapsed());
         }
         if since.elapsed() > Duration::from_secs(10) {
             let text = format!("an observer does not see probe {number}: {replies:?}");
             return Err(Failure::new(text));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

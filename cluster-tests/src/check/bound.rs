@@ -16,16 +16,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::rules::nanos;
 use super::run::{Run, Workload};
 use super::verdict::Verdict;
-use crate::check::history::{Answer, Call, Happening, Line, Nanos, Operation};
+use crate::check::history::{Answer, Call, Line, Nanos, Operation, ProcessEvent};
 
 const NAME: &str = "bound";
 
 /// One process of a node.
 #[derive(Debug)]
-struct Life {
+struct Owner {
     node: u8,
-    begins: Nanos,
-    ends: Nanos,
+    start: Nanos,
+    end: Nanos,
     /// When it was told that its session had ended, and when that it has one again.
     losses: Vec<(Nanos, Nanos)>,
 }
@@ -36,92 +36,95 @@ pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
     if !run.keys.values().any(|(workload, _)| is_bound(workload)) {
         return;
     }
-    let lives = lives(run);
-    check_sessions(run, &lives, verdict);
+    let owners = find_owners(run);
+    check_sessions(run, &owners, verdict);
     for (key, (_, operations)) in run.keys.iter().filter(|(_, (workload, _))| is_bound(workload)) {
         verdict.count(NAME, operations.len());
-        Key::new(run, key, &lives, operations).check(verdict);
+        KeyHistory::new(run, key, &owners, operations).check(verdict);
     }
 }
 
-fn lives(run: &Run<'_>) -> Vec<Life> {
-    let mut lives: Vec<Life> = Vec::new();
-    let mut current: BTreeMap<u8, Life> = BTreeMap::new();
-    for (at, node, what) in &run.processes {
+fn find_owners(run: &Run<'_>) -> Vec<Owner> {
+    let mut owners: Vec<Owner> = Vec::new();
+    let mut current: BTreeMap<u8, Owner> = BTreeMap::new();
+    for (at, node, event) in &run.processes {
         let (at, node) = (*at, *node);
-        let fresh = |begins| Life { node, begins, ends: Nanos::MAX, losses: Vec::new() };
-        match what {
-            Happening::Started => lives.extend(
+        let new_owner = |start| Owner { node, start, end: Nanos::MAX, losses: Vec::new() };
+        match event {
+            ProcessEvent::Started => owners.extend(
                 current
-                    .insert(node, fresh(at))
-                    .map(|life| Life { ends: life.ends.min(at), ..life }),
+                    .insert(node, new_owner(at))
+                    .map(|owner| Owner { end: owner.end.min(at), ..owner }),
             ),
-            Happening::Killed | Happening::Left | Happening::Ended => {
-                let life = current.remove(&node).unwrap_or_else(|| fresh(0));
-                lives.push(Life { ends: at, ..life });
+            ProcessEvent::Killed | ProcessEvent::Left | ProcessEvent::Ended => {
+                let owner = current.remove(&node).unwrap_or_else(|| new_owner(0));
+                owners.push(Owner { end: at, ..owner });
             }
-            Happening::SessionEnded => {
-                let life = current.entry(node).or_insert_with(|| fresh(0));
-                life.losses.push((at, Nanos::MAX));
+            ProcessEvent::SessionEnded => {
+                let owner = current.entry(node).or_insert_with(|| new_owner(0));
+                owner.losses.push((at, Nanos::MAX));
             }
-            Happening::SessionRenewed => {
-                let life = current.entry(node).or_insert_with(|| fresh(0));
-                if let Some(open) = life.losses.iter_mut().find(|loss| loss.1 == Nanos::MAX) {
+            ProcessEvent::SessionRenewed => {
+                let owner = current.entry(node).or_insert_with(|| new_owner(0));
+                if let Some(open) = owner.losses.iter_mut().find(|loss| loss.1 == Nanos::MAX) {
                     open.1 = at;
                 }
             }
-            Happening::Paused | Happening::Continued => {}
+            ProcessEvent::Paused | ProcessEvent::Continued => {}
         }
     }
-    lives.extend(current.into_values());
-    let known: BTreeSet<u8> = lives.iter().map(|life| life.node).collect();
+    owners.extend(current.into_values());
+    let known: BTreeSet<u8> = owners.iter().map(|owner| owner.node).collect();
     let nodes: BTreeSet<u8> = run
         .keys
         .values()
         .flat_map(|(_, operations)| operations.iter().map(|operation| operation.node))
         .collect();
-    let silent = nodes.difference(&known);
-    lives.extend(silent.map(|node| Life {
+    let without_events = nodes.difference(&known);
+    owners.extend(without_events.map(|node| Owner {
         node: *node,
-        begins: 0,
-        ends: Nanos::MAX,
+        start: 0,
+        end: Nanos::MAX,
         losses: Vec::new(),
     }));
-    lives
+    owners
 }
 
 /// No session ends while its process lives and nothing is wrong.
-fn check_sessions(run: &Run<'_>, lives: &[Life], verdict: &mut Verdict) {
-    for life in lives.iter().filter(|_| run.rules.sessions_survive_calm) {
-        for (told, _) in &life.losses {
-            let since = told.saturating_sub(nanos(run.rules.bound_gone_within_ms));
-            if run.is_calm(since, *told) {
-                let line =
-                    Line::Process { at: *told, node: life.node, what: Happening::SessionEnded };
+fn check_sessions(run: &Run<'_>, owners: &[Owner], verdict: &mut Verdict) {
+    for owner in owners.iter().filter(|_| run.rules.sessions_survive_calm) {
+        for (lost_at, _) in &owner.losses {
+            let since = lost_at.saturating_sub(nanos(run.rules.bound_gone_within_ms));
+            if run.is_calm(since, *lost_at) {
+                let line = Line::Process {
+                    at: *lost_at,
+                    node: owner.node,
+                    what: ProcessEvent::SessionEnded,
+                };
                 let text = "a session ended while its process lived and nothing was wrong";
-                verdict.find(NAME, format!("n{}", life.node), text, vec![line]);
+                verdict.report(NAME, format!("n{}", owner.node), text, vec![line]);
             }
         }
     }
 }
 
-impl Life {
+impl Owner {
     /// Tells whether its session may have been lost, and not be back with all that was bound, at a read.
     fn may_be_lost(&self, run: &Run<'_>, bound: &Operation, read: &Operation) -> bool {
-        let is_told = self
+        let is_reported = self
             .losses
             .iter()
-            .any(|(told, renewed)| *told >= bound.invoked && *renewed >= read.invoked);
+            .any(|(lost_at, renewed)| *lost_at >= bound.invoked && *renewed >= read.invoked);
         // A process that is killed, or a run that ends, takes the news with it if nothing has been right since.
-        let end = self.ends.min(run.end);
+        let end = self.end.min(run.end);
         let is_silent = !run.rules.sessions_are_told && !run.is_calm(bound.invoked, read.returned);
-        is_told || is_silent || run.disturbed_at(read.returned).is_some_and(|until| until >= end)
+        is_reported || is_silent || run.fault_end(read.returned).is_some_and(|until| until >= end)
     }
 
     /// Tells whether what it put back may come, or have come, behind a read, though it has ended.
-    fn may_still_put_back(&self, run: &Run<'_>, read: &Operation) -> bool {
+    fn may_still_restore(&self, run: &Run<'_>, read: &Operation) -> bool {
         let within = nanos(run.rules.bound_gone_within_ms);
-        let is_over = read.invoked > self.ends.saturating_add(within)
+        let is_over = read.invoked > self.end.saturating_add(within)
             && run.is_calm(read.invoked - within, read.returned);
         let was_lost = self.losses.iter().any(|(_, renewed)| *renewed == Nanos::MAX);
         was_lost && !is_over
@@ -130,17 +133,17 @@ impl Life {
     /// Tells whether its fields may be there one by one at a read.
     fn is_being_restored(&self, run: &Run<'_>, read: &Operation) -> bool {
         let slack = nanos(run.rules.expiry_epsilon_ms);
-        self.losses.iter().any(|(told, renewed)| {
-            read.returned >= told.saturating_sub(slack) && read.invoked <= *renewed
+        self.losses.iter().any(|(lost_at, renewed)| {
+            read.returned >= lost_at.saturating_sub(slack) && read.invoked <= *renewed
         })
     }
 }
 
 /// One key.
-struct Key<'r, 'a> {
+struct KeyHistory<'r, 'a> {
     run: &'r Run<'a>,
     key: &'r str,
-    lives: &'r [Life],
+    owners: &'r [Owner],
     /// The binds of each value, with their life.
     binds: BTreeMap<u64, (&'a Operation, usize)>,
     /// All that changes a field, by field.
@@ -150,16 +153,16 @@ struct Key<'r, 'a> {
 
 /// What a read shows of one life.
 #[derive(Default)]
-struct Sight<'a> {
+struct Observation<'a> {
     seen: Vec<&'a Operation>,
     missing: Vec<&'a Operation>,
 }
 
-impl<'r, 'a> Key<'r, 'a> {
+impl<'r, 'a> KeyHistory<'r, 'a> {
     fn new(
         run: &'r Run<'a>,
         key: &'r str,
-        lives: &'r [Life],
+        owners: &'r [Owner],
         operations: &[&'a Operation],
     ) -> Self {
         let mut binds = BTreeMap::new();
@@ -168,17 +171,17 @@ impl<'r, 'a> Key<'r, 'a> {
         for operation in operations {
             match (&operation.call, operation.answer()) {
                 (Call::Bind { field, value }, _) => {
-                    let life = lives.iter().position(|life| {
-                        life.node == operation.node
-                            && (life.begins..=life.ends).contains(&operation.invoked)
+                    let owner = owners.iter().position(|owner| {
+                        owner.node == operation.node
+                            && (owner.start..=owner.end).contains(&operation.invoked)
                     });
                     // Asked of a node that was not there: it belongs to the process that came next.
                     let next = || {
-                        lives.iter().position(|life| {
-                            life.node == operation.node && life.begins >= operation.invoked
+                        owners.iter().position(|owner| {
+                            owner.node == operation.node && owner.start >= operation.invoked
                         })
                     };
-                    binds.extend(life.or_else(next).map(|life| (*value, (*operation, life))));
+                    binds.extend(owner.or_else(next).map(|owner| (*value, (*operation, owner))));
                     changes.entry(*field).or_default().push(operation);
                 }
                 (Call::FieldSet { field, .. } | Call::FieldDelete(field), _) => {
@@ -190,116 +193,117 @@ impl<'r, 'a> Key<'r, 'a> {
                 _ => {}
             }
         }
-        Self { run, key, lives, binds, changes, reads }
+        Self { run, key, owners, binds, changes, reads }
     }
 
     fn check(&self, verdict: &mut Verdict) {
         // For each life the earliest read that shows that its session has ended for good.
         let mut gone: BTreeMap<usize, &Operation> = BTreeMap::new();
         let mut by_end: Vec<usize> = (0..self.reads.len()).collect();
-        by_end.sort_by_key(|place| self.reads[*place].0.returned);
-        let sights: Vec<BTreeMap<usize, Sight<'a>>> =
-            self.reads.iter().map(|(read, held)| self.look(read, held, verdict)).collect();
-        for place in by_end {
-            let read = self.reads[place].0;
-            for (life, sight) in &sights[place] {
-                let its = &self.lives[*life];
-                let has_ended = read.invoked > its.ends && !its.may_still_put_back(self.run, read);
-                if has_ended && !sight.missing.is_empty() {
-                    gone.entry(*life).or_insert(read);
+        by_end.sort_by_key(|index| self.reads[*index].0.returned);
+        let views: Vec<BTreeMap<usize, Observation<'a>>> =
+            self.reads.iter().map(|(read, fields)| self.observe(read, fields, verdict)).collect();
+        for index in by_end {
+            let read = self.reads[index].0;
+            for (owner, view) in &views[index] {
+                let process = &self.owners[*owner];
+                let has_ended =
+                    read.invoked > process.end && !process.may_still_restore(self.run, read);
+                if has_ended && !view.missing.is_empty() {
+                    gone.entry(*owner).or_insert(read);
                 }
             }
         }
-        for ((read, _), sights) in self.reads.iter().zip(&sights) {
-            for (life, sight) in sights {
-                let before = gone.get(life).filter(|gone| gone.returned < read.invoked);
-                self.judge(*life, sight, read, before.copied(), verdict);
+        for ((read, _), views) in self.reads.iter().zip(&views) {
+            for (owner, view) in views {
+                let before = gone.get(owner).filter(|gone| gone.returned < read.invoked);
+                self.check_owner(*owner, view, read, before.copied(), verdict);
             }
         }
     }
 
     /// Sorts what a read shows, and what it should show, by lives.
-    fn look(
+    fn observe(
         &self,
         read: &'a Operation,
-        held: &BTreeMap<u32, u64>,
+        fields: &BTreeMap<u32, u64>,
         verdict: &mut Verdict,
-    ) -> BTreeMap<usize, Sight<'a>> {
-        let mut sights: BTreeMap<usize, Sight<'a>> = BTreeMap::new();
-        for (field, value) in held {
+    ) -> BTreeMap<usize, Observation<'a>> {
+        let mut views: BTreeMap<usize, Observation<'a>> = BTreeMap::new();
+        for (field, value) in fields {
             match self.binds.get(value) {
-                Some((bind, life)) if is_of(bind, *field) && !bind.is_failed() => {
-                    sights.entry(*life).or_default().seen.push(bind);
-                    let newer = self.replaced(*field, bind, read);
-                    let newer = newer.filter(|_| !self.may_be_restored(*field, bind, *life, read));
+                Some((bind, owner)) if binds_field(bind, *field) && !bind.is_failed() => {
+                    views.entry(*owner).or_default().seen.push(bind);
+                    let newer = self.replacement(*field, bind, read);
+                    let newer = newer.filter(|_| !self.may_be_restored(*field, bind, *owner, read));
                     if let Some(newer) = newer {
-                        self.find(
+                        self.report(
                             "stale: it was replaced before the read",
                             &[bind, newer, read],
                             verdict,
                         );
                     } else if bind.invoked > read.returned {
-                        self.find("read before it was bound", &[bind, read], verdict);
+                        self.report("read before it was bound", &[bind, read], verdict);
                     }
                 }
                 None if self.is_written(*field, *value) => {}
-                _ => self.find("read what nobody has bound", &[read], verdict),
+                _ => self.report("read what nobody has bound", &[read], verdict),
             }
         }
-        for (bind, life) in self.binds.values() {
+        for (bind, owner) in self.binds.values() {
             let Call::Bind { field, .. } = bind.call else { continue };
             if bind.is_ok()
                 && bind.returned < read.invoked
-                && self.is_last(field, bind, *life, read)
+                && self.is_sole_writer(field, bind, *owner, read)
             {
-                let is_there = held.get(&field).and_then(|value| self.binds.get(value));
-                if is_there.is_none_or(|(_, other)| other != life) {
-                    sights.entry(*life).or_default().missing.push(bind);
+                let current = fields.get(&field).and_then(|value| self.binds.get(value));
+                if current.is_none_or(|(_, other)| other != owner) {
+                    views.entry(*owner).or_default().missing.push(bind);
                 }
             }
         }
-        sights
+        views
     }
 
-    fn judge(
+    fn check_owner(
         &self,
         number: usize,
-        sight: &Sight<'a>,
+        view: &Observation<'a>,
         read: &'a Operation,
         gone: Option<&'a Operation>,
         verdict: &mut Verdict,
     ) {
-        let life = &self.lives[number];
-        match (sight.seen.first(), sight.missing.first()) {
-            (Some(seen), Some(missing)) if !life.is_being_restored(self.run, read) => {
-                self.find(
+        let owner = &self.owners[number];
+        match (view.seen.first(), view.missing.first()) {
+            (Some(seen), Some(missing)) if !owner.is_being_restored(self.run, read) => {
+                self.report(
                     "half gone: one is there, the other is not",
                     &[seen, missing, read],
                     verdict,
                 );
             }
             (None, Some(missing)) => {
-                let lives = life.ends > read.returned;
-                if lives && !life.may_be_lost(self.run, missing, read) {
-                    self.find("missing while its process lives", &[missing, read], verdict);
+                let is_alive = owner.end > read.returned;
+                if is_alive && !owner.may_be_lost(self.run, missing, read) {
+                    self.report("missing while its process lives", &[missing, read], verdict);
                 }
             }
             _ => {}
         }
-        let Some(seen) = sight.seen.first() else { return };
+        let Some(seen) = view.seen.first() else { return };
         if let Some(gone) = gone {
-            self.find("came back after it was gone", &[seen, gone, read], verdict);
+            self.report("came back after it was gone", &[seen, gone, read], verdict);
         }
         let within = nanos(self.run.rules.bound_gone_within_ms);
-        let due = life.ends.saturating_add(within);
+        let due = owner.end.saturating_add(within);
         // The end of the process is itself a disturbance, which must have settled for as long.
         if read.invoked > due && self.run.is_calm(read.invoked - within, read.returned) {
-            self.find("still there too long after its process ended", &[seen, read], verdict);
+            self.report("still there too long after its process ended", &[seen, read], verdict);
         }
     }
 
     /// Gives a later acknowledged change of the field that had surely replaced `bind` before the read.
-    fn replaced(&self, field: u32, bind: &Operation, read: &Operation) -> Option<&'a Operation> {
+    fn replacement(&self, field: u32, bind: &Operation, read: &Operation) -> Option<&'a Operation> {
         let changes = self.changes.get(&field)?;
         changes.iter().copied().find(|other| {
             other.is_ok()
@@ -312,9 +316,15 @@ impl<'r, 'a> Key<'r, 'a> {
 
     /// Tells whether `bind`, which others have replaced, may be there again at a read: they did so when its session may have
     /// been lost, and nothing of theirs was left when it was renewed.
-    fn may_be_restored(&self, field: u32, bind: &Operation, life: usize, read: &Operation) -> bool {
+    fn may_be_restored(
+        &self,
+        field: u32,
+        bind: &Operation,
+        owner: usize,
+        read: &Operation,
+    ) -> bool {
         let changes = self.changes.get(&field).map_or(&[][..], Vec::as_slice);
-        let is_followed = |last: &Operation| {
+        let is_superseded = |last: &Operation| {
             changes.iter().any(|other| {
                 other.is_ok()
                     && last.effective_by() < other.invoked
@@ -325,32 +335,32 @@ impl<'r, 'a> Key<'r, 'a> {
         let may_be_gone = |last: &Operation| match last.call {
             Call::FieldDelete(_) => true,
             Call::Bind { value, .. } => self.binds.get(&value).is_some_and(|(_, other)| {
-                let its = &self.lives[*other];
-                *other != life
-                    && (its.ends < read.returned || its.may_be_lost(self.run, last, read))
+                let process = &self.owners[*other];
+                *other != owner
+                    && (process.end < read.returned || process.may_be_lost(self.run, last, read))
             }),
             _ => false,
         };
-        let bound_by = &self.lives[life];
+        let bound_by = &self.owners[owner];
         changes.iter().any(|last| {
             !is_same(last, bind)
                 && !last.is_failed()
                 && (bind.invoked..read.returned).contains(&last.invoked)
-                && !is_followed(last)
+                && !is_superseded(last)
                 && may_be_gone(last)
-                && bound_by.ends > last.invoked
+                && bound_by.end > last.invoked
                 && !self.run.is_calm(bind.invoked, last.invoked)
                 && bound_by.may_be_lost(self.run, bind, last)
         })
     }
 
     /// Tells whether only the same life may have changed the field since.
-    fn is_last(&self, field: u32, bind: &Operation, life: usize, read: &Operation) -> bool {
+    fn is_sole_writer(&self, field: u32, bind: &Operation, owner: usize, read: &Operation) -> bool {
         let others = self.changes.get(&field).map_or(&[][..], Vec::as_slice);
         !others.iter().any(|other| {
             let is_own = match other.call {
                 Call::Bind { value, .. } => {
-                    self.binds.get(&value).is_some_and(|(_, its)| *its == life)
+                    self.binds.get(&value).is_some_and(|(_, index)| *index == owner)
                 }
                 _ => false,
             };
@@ -363,28 +373,28 @@ impl<'r, 'a> Key<'r, 'a> {
 
     fn is_written(&self, field: u32, value: u64) -> bool {
         let changes = self.changes.get(&field).map_or(&[][..], Vec::as_slice);
-        changes.iter().any(|one| one.call == Call::FieldSet { field, value })
+        changes.iter().any(|op| op.call == Call::FieldSet { field, value })
     }
 
-    fn find(&self, text: &str, shown: &[&Operation], verdict: &mut Verdict) {
+    fn report(&self, text: &str, evidence: &[&Operation], verdict: &mut Verdict) {
         let mut lines: Vec<Line> =
-            shown.iter().map(|one| Line::Operation((*one).clone())).collect();
-        let nodes: BTreeSet<u8> = shown
+            evidence.iter().map(|op| Line::Operation((*op).clone())).collect();
+        let nodes: BTreeSet<u8> = evidence
             .iter()
-            .filter(|one| matches!(one.call, Call::Bind { .. }))
-            .map(|one| one.node)
+            .filter(|op| matches!(op.call, Call::Bind { .. }))
+            .map(|op| op.node)
             .collect();
-        let about =
+        let is_relevant =
             |line: &&Line| matches!(line, Line::Process { node, .. } if nodes.contains(node));
-        lines.extend(self.run.lines.iter().filter(about).cloned());
-        verdict.find(NAME, self.key, text, lines);
+        lines.extend(self.run.lines.iter().filter(is_relevant).cloned());
+        verdict.report(NAME, self.key, text, lines);
     }
 }
 
-fn is_of(bind: &Operation, field: u32) -> bool {
-    matches!(bind.call, Call::Bind { field: own, .. } if own == field)
+fn binds_field(bind: &Operation, field: u32) -> bool {
+    matches!(bind.call, Call::Bind { field: bound, .. } if bound == field)
 }
 
-fn is_same(one: &Operation, other: &Operation) -> bool {
-    std::ptr::eq(one, other)
+fn is_same(a: &Operation, b: &Operation) -> bool {
+    std::ptr::eq(a, b)
 }

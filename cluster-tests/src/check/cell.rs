@@ -18,14 +18,14 @@ pub(super) struct Change<'a> {
 pub(super) struct Cell<'a> {
     changes: Vec<Change<'a>>,
     /// The sure changes by their return, each with the latest invocation among those up to it and whose that is.
-    sure: Vec<(Nanos, Nanos, usize)>,
+    acked: Vec<(Nanos, Nanos, usize)>,
 }
 
 /// Why a place cannot hold what was read.
 #[derive(Debug, Clone)]
-pub(super) enum Problem<'a> {
+pub(super) enum Anomaly<'a> {
     /// No operation has ever written it.
-    Invented,
+    NeverWritten,
     /// It was written later, or surely not at all.
     TooSoon(&'a Operation),
     /// The first was surely replaced by the second before the read began.
@@ -37,30 +37,32 @@ pub(super) enum Problem<'a> {
 impl<'a> Cell<'a> {
     /// Takes changes in the order of their invocation.
     pub(super) fn new(changes: Vec<Change<'a>>) -> Self {
-        let mut sure: Vec<(Nanos, Nanos, usize)> = (0..)
+        let mut acked: Vec<(Nanos, Nanos, usize)> = (0..)
             .zip(&changes)
             .filter(|(_, change)| change.operation.is_ok())
-            .map(|(place, change)| (change.operation.returned, change.operation.invoked, place))
+            .map(|(position, change)| {
+                (change.operation.returned, change.operation.invoked, position)
+            })
             .collect();
-        sure.sort_unstable();
-        for index in 1..sure.len() {
-            if sure[index - 1].1 > sure[index].1 {
-                let (_, invoked, place) = sure[index - 1];
-                sure[index] = (sure[index].0, invoked, place);
+        acked.sort_unstable();
+        for index in 1..acked.len() {
+            if acked[index - 1].1 > acked[index].1 {
+                let (_, invoked, position) = acked[index - 1];
+                acked[index] = (acked[index].0, invoked, position);
             }
         }
-        Self { changes, sure }
+        Self { changes, acked }
     }
 
     /// Gives the newest change that had surely happened before `time`, by its invocation.
     pub(super) fn newest_before(&self, time: Nanos) -> Option<Change<'a>> {
-        let end = self.sure.partition_point(|(returned, ..)| *returned < time);
-        let (.., place) = self.sure.get(end.checked_sub(1)?)?;
-        Some(self.changes[*place])
+        let end = self.acked.partition_point(|(returned, ..)| *returned < time);
+        let (.., position) = self.acked.get(end.checked_sub(1)?)?;
+        Some(self.changes[*position])
     }
 
     /// Gives the changes that may be the last one at a read; with none of them sure before it, there may be nothing as well.
-    pub(super) fn possible(
+    pub(super) fn candidates(
         &self,
         read: (Nanos, Nanos),
     ) -> (Option<Change<'a>>, impl Iterator<Item = Change<'a>>) {
@@ -80,8 +82,8 @@ impl<'a> Cell<'a> {
         &self,
         read: (Nanos, Nanos),
         value: Option<u64>,
-    ) -> Result<(), Problem<'a>> {
-        let (newest, mut possible) = self.possible(read);
+    ) -> Result<(), Anomaly<'a>> {
+        let (newest, mut possible) = self.candidates(read);
         let Some(newest) = newest else {
             if value.is_none() {
                 return Ok(());
@@ -96,31 +98,31 @@ impl<'a> Cell<'a> {
         possible: &mut impl Iterator<Item = Change<'a>>,
         value: Option<u64>,
         newest: Option<Change<'a>>,
-    ) -> Result<(), Problem<'a>> {
+    ) -> Result<(), Anomaly<'a>> {
         if possible.any(|change| change.value == value) {
             return Ok(());
         }
         let written = self.changes.iter().rev().find(|change| change.value == value);
         Err(match (written, newest) {
-            (None, Some(newest)) if value.is_none() => Problem::Missing(newest.operation),
-            (None, _) => Problem::Invented,
-            (Some(_), Some(newest)) if value.is_none() => Problem::Missing(newest.operation),
+            (None, Some(newest)) if value.is_none() => Anomaly::Missing(newest.operation),
+            (None, _) => Anomaly::NeverWritten,
+            (Some(_), Some(newest)) if value.is_none() => Anomaly::Missing(newest.operation),
             (Some(change), Some(newest))
                 if !change.operation.is_failed()
                     && change.operation.effective_by() < newest.operation.invoked =>
             {
-                Problem::Stale(change.operation, newest.operation)
+                Anomaly::Stale(change.operation, newest.operation)
             }
-            (Some(change), _) => Problem::TooSoon(change.operation),
+            (Some(change), _) => Anomaly::TooSoon(change.operation),
         })
     }
 }
 
-impl<'a> Problem<'a> {
+impl<'a> Anomaly<'a> {
     /// Says it in words, with the operations that show it.
-    pub(super) fn told(&self) -> (&'static str, Vec<&'a Operation>) {
+    pub(super) fn describe(&self) -> (&'static str, Vec<&'a Operation>) {
         match self {
-            Self::Invented => ("read what nobody has written", vec![]),
+            Self::NeverWritten => ("read what nobody has written", vec![]),
             Self::TooSoon(write) => ("read what was not written yet, or failed", vec![*write]),
             Self::Stale(write, newer) => {
                 ("read what was replaced before the read began", vec![*write, *newer])

@@ -18,15 +18,15 @@ pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
         if *workload == Workload::Counter {
             verdict.count(NAME, operations.len());
             check_bounds(key, operations, verdict);
-            check_growth(key, operations, verdict);
+            check_monotonic(key, operations, verdict);
         }
     }
 }
 
 /// Sums of what was added up to a time.
-struct Sums(Vec<(Nanos, i128)>);
+struct PrefixSums(Vec<(Nanos, i128)>);
 
-impl Sums {
+impl PrefixSums {
     fn new(mut parts: Vec<(Nanos, i128)>) -> Self {
         parts.sort_unstable();
         let mut sum = 0;
@@ -43,14 +43,14 @@ impl Sums {
     }
 }
 
-fn answered(operation: &Operation) -> Option<i128> {
+fn returned_value(operation: &Operation) -> Option<i128> {
     match (&operation.call, operation.answer()) {
         (Call::Count | Call::Increment(_), Some(Answer::Number(number))) => Some((*number).into()),
         _ => None,
     }
 }
 
-fn added(operation: &Operation) -> Option<i128> {
+fn delta(operation: &Operation) -> Option<i128> {
     match operation.call {
         Call::Increment(by) if !operation.is_failed() => Some(by.into()),
         _ => None,
@@ -58,9 +58,9 @@ fn added(operation: &Operation) -> Option<i128> {
 }
 
 fn check_bounds(key: &str, operations: &[&Operation], verdict: &mut Verdict) {
-    let sums = |time: fn(&Operation) -> Nanos, part: fn(i128) -> i128, is_sure: bool| {
-        let counted = operations.iter().filter(|operation| !is_sure || operation.is_ok());
-        Sums::new(counted.filter_map(|o| Some((time(o), part(added(o)?)))).collect())
+    let sums = |time: fn(&Operation) -> Nanos, part: fn(i128) -> i128, only_acked: bool| {
+        let counted = operations.iter().filter(|operation| !only_acked || operation.is_ok());
+        PrefixSums::new(counted.filter_map(|o| Some((time(o), part(delta(o)?)))).collect())
     };
     let begun: fn(&Operation) -> Nanos = |operation| operation.invoked;
     let ended: fn(&Operation) -> Nanos = |operation| operation.returned;
@@ -69,47 +69,47 @@ fn check_bounds(key: &str, operations: &[&Operation], verdict: &mut Verdict) {
     let (begun_up, begun_down) = (sums(begun, up, false), sums(begun, down, false));
     let (ended_up, ended_down) = (sums(ended, up, true), sums(ended, down, true));
     for operation in operations {
-        let Some(number) = answered(operation) else { continue };
+        let Some(number) = returned_value(operation) else { continue };
         let (from, to) = (operation.invoked, operation.returned.saturating_add(1));
         // What an increment adds itself is in its reply for sure.
-        let own = added(operation).unwrap_or(0);
-        let least = ended_up.before(from) + begun_down.before(to) - own.min(0) + own;
-        let most = begun_up.before(to) - own.max(0) + ended_down.before(from) + own;
-        if number < least || number > most {
+        let own_delta = delta(operation).unwrap_or(0);
+        let min = ended_up.before(from) + begun_down.before(to) - own_delta.min(0) + own_delta;
+        let max = begun_up.before(to) - own_delta.max(0) + ended_down.before(from) + own_delta;
+        if number < min || number > max {
             let text =
-                format!("{number}, where at least {least} was certain and at most {most} possible");
-            verdict.find(NAME, key, text, vec![Line::Operation((*operation).clone())]);
+                format!("{number}, where at least {min} was certain and at most {max} possible");
+            verdict.report(NAME, key, text, vec![Line::Operation((*operation).clone())]);
         }
     }
 }
 
 /// Where every increment adds, each reply is new and greater than all that was told before it began.
-fn check_growth(key: &str, operations: &[&Operation], verdict: &mut Verdict) {
+fn check_monotonic(key: &str, operations: &[&Operation], verdict: &mut Verdict) {
     if operations.iter().any(|operation| matches!(operation.call, Call::Increment(..=0))) {
         return;
     }
-    let show = |both: [&Operation; 2]| both.map(|one| Line::Operation(one.clone())).to_vec();
+    let show = |both: [&Operation; 2]| both.map(|op| Line::Operation(op.clone())).to_vec();
     let mut replies: BTreeMap<i128, &Operation> = BTreeMap::new();
     let mut by_end: Vec<(&Operation, i128)> =
-        operations.iter().filter_map(|one| Some((*one, answered(one)?))).collect();
+        operations.iter().filter_map(|op| Some((*op, returned_value(op)?))).collect();
     let by_begin = by_end.clone();
     by_end.sort_by_key(|(operation, _)| operation.returned);
     let mut ended = by_end.into_iter().peekable();
-    let mut told: Option<(&Operation, i128)> = None;
+    let mut highest: Option<(&Operation, i128)> = None;
     for (operation, number) in by_begin {
         while let Some(next) = ended.next_if(|(other, _)| other.returned < operation.invoked) {
-            told = told.filter(|(_, most)| *most >= next.1).or(Some(next));
+            highest = highest.filter(|(_, max)| *max >= next.1).or(Some(next));
         }
         let is_increment = matches!(operation.call, Call::Increment(_));
         if is_increment && let Some(other) = replies.insert(number, operation) {
             let text = format!("two increments got {number}");
-            verdict.find(NAME, key, text, show([other, operation]));
+            verdict.report(NAME, key, text, show([other, operation]));
         }
-        if let Some((earlier, most)) = told
-            && (number < most || is_increment && number == most)
+        if let Some((earlier, max)) = highest
+            && (number < max || is_increment && number == max)
         {
-            let text = format!("{number} after {most} was told");
-            verdict.find(NAME, key, text, show([earlier, operation]));
+            let text = format!("{number} after {max} was told");
+            verdict.report(NAME, key, text, show([earlier, operation]));
         }
     }
 }

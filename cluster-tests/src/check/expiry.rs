@@ -30,9 +30,9 @@ pub(super) fn late_reads<'a>(
     run: &'a Run<'_>,
     operations: &'a [&Operation],
 ) -> impl Fn(&Operation) -> bool + 'a {
-    let writes = writes(operations);
+    let writes = writes_by_value(operations);
     move |read| {
-        let Some(write) = value(read).flatten().and_then(|value| writes.get(&value).copied())
+        let Some(write) = read_value(read).flatten().and_then(|value| writes.get(&value).copied())
         else {
             return false;
         };
@@ -40,14 +40,14 @@ pub(super) fn late_reads<'a>(
     }
 }
 
-fn value(read: &Operation) -> Option<Option<u64>> {
+fn read_value(read: &Operation) -> Option<Option<u64>> {
     match (&read.call, read.answer()) {
         (Call::Read, Some(Answer::Value(value))) => Some(*value),
         _ => None,
     }
 }
 
-fn writes<'a>(operations: &[&'a Operation]) -> BTreeMap<u64, &'a Operation> {
+fn writes_by_value<'a>(operations: &[&'a Operation]) -> BTreeMap<u64, &'a Operation> {
     let written = operations.iter().filter_map(|operation| match operation.call {
         Call::Write(value) | Call::WriteFor { value, .. } => Some((value, *operation)),
         _ => None,
@@ -65,8 +65,8 @@ const fn ttl(write: &Operation) -> Option<Nanos> {
 fn is_late(run: &Run<'_>, write: &Operation, read: &Operation) -> bool {
     let Some(ttl) = ttl(write).filter(|_| write.is_ok()) else { return false };
     let due = write.returned.saturating_add(ttl);
-    let gone = due.saturating_add(nanos(run.rules.expiry_epsilon_ms));
-    read.invoked > gone && run.is_calm(due, read.returned)
+    let deadline = due.saturating_add(nanos(run.rules.expiry_epsilon_ms));
+    read.invoked > deadline && run.is_calm(due, read.returned)
 }
 
 fn check_key(run: &Run<'_>, key: &str, operations: &[&Operation], verdict: &mut Verdict) {
@@ -79,43 +79,43 @@ fn check_key(run: &Run<'_>, key: &str, operations: &[&Operation], verdict: &mut 
         Some(Change { operation, value })
     });
     let cell = Cell::new(changes.collect());
-    let writes = writes(operations);
+    let writes = writes_by_value(operations);
     let persists: Vec<&Operation> =
-        operations.iter().copied().filter(|one| one.call == Call::Persist).collect();
+        operations.iter().copied().filter(|op| op.call == Call::Persist).collect();
     let reads: Vec<(&Operation, Option<u64>)> =
-        operations.iter().filter_map(|one| Some((*one, value(one)?))).collect();
-    let mut find = |text: &str, shown: &[&Operation]| {
-        let lines = shown.iter().map(|one| Line::Operation((*one).clone())).collect();
-        verdict.find(NAME, key, text, lines);
+        operations.iter().filter_map(|op| Some((*op, read_value(op)?))).collect();
+    let mut report = |text: &str, evidence: &[&Operation]| {
+        let lines = evidence.iter().map(|op| Line::Operation((*op).clone())).collect();
+        verdict.report(NAME, key, text, lines);
     };
     for (read, value) in &reads {
         let span = (read.invoked, read.returned);
         match value {
             Some(value) => {
                 if let Err(problem) = cell.check(span, Some(*value)) {
-                    let (text, mut shown) = problem.told();
-                    shown.push(read);
-                    find(text, &shown);
+                    let (text, mut evidence) = problem.describe();
+                    evidence.push(read);
+                    report(text, &evidence);
                 } else if let Some(write) = writes.get(value)
                     && is_late(run, write, read)
-                    && !persists.iter().any(|persist| may_keep(persist, write, read))
+                    && !persists.iter().any(|persist| may_persist(persist, write, read))
                 {
-                    find("late: seen after its time to live", &[write, read]);
+                    report("late: seen after its time to live", &[write, read]);
                 }
             }
             None => {
-                if let Some(write) = missing(run, &cell, &persists, read) {
-                    find("early: gone before its time to live", &[write, read]);
+                if let Some(write) = missing_write(run, &cell, &persists, read) {
+                    report("early: gone before its time to live", &[write, read]);
                 }
             }
         }
     }
     for (gone, back) in resurrections(&writes, &reads) {
-        find("came back: seen after a read that did not have it any more", &[gone, back]);
+        report("came back: seen after a read that did not have it any more", &[gone, back]);
     }
 }
 
-fn may_keep(persist: &Operation, write: &Operation, read: &Operation) -> bool {
+fn may_persist(persist: &Operation, write: &Operation, read: &Operation) -> bool {
     !persist.is_failed()
         && persist.answer() != Some(&Answer::Yes(false))
         && persist.effective_by() >= write.invoked
@@ -123,7 +123,7 @@ fn may_keep(persist: &Operation, write: &Operation, read: &Operation) -> bool {
 }
 
 /// Gives a write that should be seen by a read of nothing, if all that may be there would still be.
-fn missing<'a>(
+fn missing_write<'a>(
     run: &Run<'_>,
     cell: &Cell<'a>,
     persists: &[&Operation],
@@ -131,35 +131,35 @@ fn missing<'a>(
 ) -> Option<&'a Operation> {
     let span = (read.invoked, read.returned);
     let epsilon = nanos(run.rules.expiry_epsilon_ms);
-    let (newest, possible) = cell.possible(span);
+    let (newest, possible) = cell.candidates(span);
     let newest = newest?.operation;
-    let lives = |write: &Operation| match (&write.call, ttl(write)) {
+    let is_live = |write: &Operation| match (&write.call, ttl(write)) {
         (Call::Write(_), _) => true,
         (_, Some(ttl)) => {
             let alive_until = write.invoked.saturating_add(ttl).saturating_sub(epsilon);
-            let is_kept = persists.iter().any(|persist| {
+            let is_persisted = persists.iter().any(|persist| {
                 persist.answer() == Some(&Answer::Yes(true))
                     && write.is_ok()
                     && write.returned < persist.invoked
                     && persist.returned < read.invoked
             });
-            read.returned < alive_until || is_kept
+            read.returned < alive_until || is_persisted
         }
         _ => false,
     };
     // A persist speaks of the value of its time only: with other writes around it, the checker
     // cannot tell which value that is.
     let all: Vec<Change<'_>> = possible.collect();
-    let is_one = all.len() == 1;
+    let is_unambiguous = all.len() == 1;
     let all_live = all.iter().all(|change| {
         change.value.is_some()
-            && lives(change.operation)
-            && (is_one || read.returned < alive_alone(change.operation, epsilon))
+            && is_live(change.operation)
+            && (is_unambiguous || read.returned < earliest_expiry(change.operation, epsilon))
     });
     all_live.then_some(newest)
 }
 
-fn alive_alone(write: &Operation, epsilon: Nanos) -> Nanos {
+fn earliest_expiry(write: &Operation, epsilon: Nanos) -> Nanos {
     ttl(write).map_or(Nanos::MAX, |ttl| write.invoked.saturating_add(ttl).saturating_sub(epsilon))
 }
 
@@ -169,24 +169,26 @@ fn resurrections<'a>(
     reads: &[(&'a Operation, Option<u64>)],
 ) -> Vec<(&'a Operation, &'a Operation)> {
     // From when on each value was surely in effect.
-    let mut known: BTreeMap<u64, Nanos> =
+    let mut written_by: BTreeMap<u64, Nanos> =
         writes.iter().map(|(value, write)| (*value, write.effective_by())).collect();
     for (read, value) in reads {
-        if let Some(known) = value.and_then(|value| known.get_mut(&value)) {
-            *known = read.returned.min(*known);
+        if let Some(written_by) = value.and_then(|value| written_by.get_mut(&value)) {
+            *written_by = read.returned.min(*written_by);
         }
     }
-    let mut found = Vec::new();
-    for (value, known) in known.into_iter().filter(|(_, known)| *known < Nanos::MAX) {
+    let mut pairs = Vec::new();
+    for (value, written_by) in
+        written_by.into_iter().filter(|(_, written_by)| *written_by < Nanos::MAX)
+    {
         let gone = reads
             .iter()
-            .filter(|(read, other)| read.invoked > known && *other != Some(value))
+            .filter(|(read, other)| read.invoked > written_by && *other != Some(value))
             .min_by_key(|(read, _)| read.returned);
         let Some((gone, _)) = gone else { continue };
         let back = reads
             .iter()
             .find(|(read, other)| *other == Some(value) && read.invoked > gone.returned);
-        found.extend(back.map(|(back, _)| (*gone, *back)));
+        pairs.extend(back.map(|(back, _)| (*gone, *back)));
     }
-    found
+    pairs
 }

@@ -16,7 +16,7 @@ const NAME: &str = "index";
 pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
     let operations = || run.keys.values().flat_map(|(_, operations)| operations.iter().copied());
     let mut indexed: Vec<(&Operation, u64)> =
-        operations().filter(|one| one.is_ok()).filter_map(|one| Some((one, one.index?))).collect();
+        operations().filter(|op| op.is_ok()).filter_map(|op| Some((op, op.index?))).collect();
     if indexed.is_empty() {
         return;
     }
@@ -33,8 +33,8 @@ pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
     }
 }
 
-fn show(operations: &[&Operation]) -> Vec<Line> {
-    operations.iter().map(|one| Line::Operation((*one).clone())).collect()
+fn to_lines(operations: &[&Operation]) -> Vec<Line> {
+    operations.iter().map(|op| Line::Operation((*op).clone())).collect()
 }
 
 /// What begins after something was answered at an index has that index behind it.
@@ -45,14 +45,14 @@ fn check_times(by_begin: &[(&Operation, u64)], verdict: &mut Verdict) {
     let mut highest: Option<(&Operation, u64)> = None;
     for (operation, index) in by_begin {
         while let Some(next) = ended.next_if(|(other, _)| other.returned < operation.invoked) {
-            highest = highest.filter(|(_, most)| *most >= next.1).or(Some(next));
+            highest = highest.filter(|(_, max)| *max >= next.1).or(Some(next));
         }
-        let Some((earlier, most)) = highest else { continue };
+        let Some((earlier, max)) = highest else { continue };
         let is_read = operation.call.is_read();
-        if *index < most || !is_read && *index == most {
-            let what = if is_read { "a read at" } else { "a write at" };
-            let text = format!("{what} index {index} began after index {most} was answered");
-            verdict.find(NAME, &operation.key, text, show(&[earlier, operation]));
+        if *index < max || !is_read && *index == max {
+            let kind = if is_read { "a read at" } else { "a write at" };
+            let text = format!("{kind} index {index} began after index {max} was answered");
+            verdict.report(NAME, &operation.key, text, to_lines(&[earlier, operation]));
         }
     }
 }
@@ -60,17 +60,17 @@ fn check_times(by_begin: &[(&Operation, u64)], verdict: &mut Verdict) {
 /// Where an entry holds one write, no two writes have the same index.
 fn check_unique(indexed: &[(&Operation, u64)], verdict: &mut Verdict) {
     let mut by_index: BTreeMap<u64, &Operation> = BTreeMap::new();
-    for (operation, index) in indexed.iter().filter(|(one, _)| !one.call.is_read()) {
+    for (operation, index) in indexed.iter().filter(|(op, _)| !op.call.is_read()) {
         if let Some(other) = by_index.insert(*index, operation) {
             let text = format!("two writes at index {index}");
-            verdict.find(NAME, &operation.key, text, show(&[other, operation]));
+            verdict.report(NAME, &operation.key, text, to_lines(&[other, operation]));
         }
     }
 }
 
 /// One place of a key: its writes with their indexes, and those whose index is unknown.
 #[derive(Default)]
-struct Place<'a> {
+struct CellWrites<'a> {
     /// By index: what it may be after that entry; several if the entry holds several.
     known: BTreeMap<u64, Vec<(&'a Operation, Option<u64>)>>,
     unknown: Vec<(&'a Operation, Option<u64>)>,
@@ -94,46 +94,56 @@ fn change(operation: &Operation) -> Option<(Option<u64>, Option<u64>)> {
 }
 
 /// Gives what a read has shown of single places.
-fn shown(operation: &Operation) -> Option<(Option<u64>, Option<u64>)> {
+fn observed(operation: &Operation) -> Option<(Option<u64>, Option<u64>)> {
     match (&operation.call, operation.answer()?) {
         (Call::Read, Answer::Value(value)) => Some((None, *value)),
-        (Call::Contains(element), Answer::Yes(is)) => Some((Some(*element), is.then_some(1))),
+        (Call::Contains(element), Answer::Yes(is_member)) => {
+            Some((Some(*element), is_member.then_some(1)))
+        }
         (Call::FieldGet(field), Answer::Value(value)) => Some((Some(u64::from(*field)), *value)),
         _ => None,
     }
 }
 
 fn check_values(key: &str, operations: &[&Operation], verdict: &mut Verdict) {
-    let mut places: BTreeMap<Option<u64>, Place<'_>> = BTreeMap::new();
+    let mut cells: BTreeMap<Option<u64>, CellWrites<'_>> = BTreeMap::new();
     for operation in operations {
-        let Some((place, value)) = change(operation) else { continue };
-        let place = places.entry(place).or_default();
+        let Some((cell, value)) = change(operation) else { continue };
+        let cell = cells.entry(cell).or_default();
         match (&operation.outcome, operation.index) {
             (Outcome::Ok(_), Some(index)) => {
-                place.known.entry(index).or_default().push((operation, value));
+                cell.known.entry(index).or_default().push((operation, value));
             }
-            (Outcome::Ok(_) | Outcome::Unknown(_), _) => place.unknown.push((operation, value)),
+            (Outcome::Ok(_) | Outcome::Unknown(_), _) => cell.unknown.push((operation, value)),
             (Outcome::Failed(_), _) => {}
         }
     }
-    let empty = Place::default();
+    let empty = CellWrites::default();
     for read in operations {
-        let (Some(index), Some((place, value))) = (read.index, shown(read)) else { continue };
-        let place = places.get(&place).unwrap_or(&empty);
-        let newest = place.known.range(..=index).next_back();
+        let (Some(index), Some((cell, value))) = (read.index, observed(read)) else { continue };
+        let cell = cells.get(&cell).unwrap_or(&empty);
+        let newest = cell.known.range(..=index).next_back();
         let newest = newest.map_or(&[][..], |(_, writes)| writes.as_slice());
-        let fits = newest.iter().any(|(_, written)| *written == value)
+        let is_valid = newest.iter().any(|(_, written)| *written == value)
             || newest.is_empty() && value.is_none()
-            || place.unknown.iter().any(|(write, written)| may_be(write, *written, value, read));
-        if !fits {
-            let lines: Vec<&Operation> = newest.iter().map(|one| one.0).chain([*read]).collect();
+            || cell
+                .unknown
+                .iter()
+                .any(|(write, written)| may_explain(write, *written, value, read));
+        if !is_valid {
+            let lines: Vec<&Operation> = newest.iter().map(|op| op.0).chain([*read]).collect();
             let text = format!("a read at index {index} is not the newest write up to it");
-            verdict.find(NAME, key, text, show(&lines));
+            verdict.report(NAME, key, text, to_lines(&lines));
         }
     }
 }
 
-fn may_be(write: &Operation, written: Option<u64>, value: Option<u64>, read: &Operation) -> bool {
-    let begun: Nanos = write.invoked;
-    written == value && begun <= read.returned
+fn may_explain(
+    write: &Operation,
+    written: Option<u64>,
+    value: Option<u64>,
+    read: &Operation,
+) -> bool {
+    let invoked: Nanos = write.invoked;
+    written == value && invoked <= read.returned
 }

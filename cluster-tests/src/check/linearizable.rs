@@ -26,7 +26,7 @@ pub(super) struct Entry {
 
 /// What the search has shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum SearchResult {
     /// There is such an order.
     Linearizable,
     /// There is none.
@@ -36,7 +36,7 @@ pub(super) enum Answer {
 }
 
 /// Searches; takes the steps that it needs from `steps`.
-pub(super) fn search(entries: &[Entry], steps: &mut u64) -> Answer {
+pub(super) fn search(entries: &[Entry], steps: &mut u64) -> SearchResult {
     Search::new(entries).run(steps)
 }
 
@@ -49,15 +49,15 @@ struct Search<'a> {
     next: Vec<usize>,
     previous: Vec<usize>,
     /// What stands at a place of the list: an entry, and whether this is its call.
-    at: Vec<(usize, bool)>,
+    nodes: Vec<(usize, bool)>,
     /// Where the call and the return of an entry stand.
-    places: Vec<(usize, usize)>,
-    taken: Taken,
+    positions: Vec<(usize, usize)>,
+    linearized: EntrySet,
     seen: HashSet<Box<[u64]>>,
     /// What was taken, with the state before it.
     path: Vec<(usize, State)>,
     state: State,
-    open: usize,
+    remaining: usize,
 }
 
 impl<'a> Search<'a> {
@@ -70,103 +70,105 @@ impl<'a> Search<'a> {
         // At equal times calls come first: then the operations overlap, which allows more.
         events.sort_unstable();
         let length = events.len() + 1;
-        let mut at = vec![(NONE, false); length];
-        let mut places = vec![(NONE, NONE); entries.len()];
+        let mut nodes = vec![(NONE, false); length];
+        let mut positions = vec![(NONE, NONE); entries.len()];
         for (index, (_, is_return, entry)) in events.iter().enumerate() {
-            at[index + 1] = (*entry, !is_return);
-            let place = &mut places[*entry];
-            *(if *is_return { &mut place.1 } else { &mut place.0 }) = index + 1;
+            nodes[index + 1] = (*entry, !is_return);
+            let position = &mut positions[*entry];
+            *(if *is_return { &mut position.1 } else { &mut position.0 }) = index + 1;
         }
         let next = (1..length).chain([NONE]).collect();
         let previous = [NONE].into_iter().chain(0..length - 1).collect();
         let (seen, path) = (HashSet::new(), Vec::new());
-        let open = entries.iter().filter(|entry| entry.returned.is_some()).count();
-        let (taken, state) = (Taken::new(entries), State::default());
-        Self { entries, next, previous, at, places, taken, seen, path, state, open }
+        let remaining = entries.iter().filter(|entry| entry.returned.is_some()).count();
+        let (linearized, state) = (EntrySet::new(entries), State::default());
+        Self { entries, next, previous, nodes, positions, linearized, seen, path, state, remaining }
     }
 
-    fn run(mut self, steps: &mut u64) -> Answer {
-        let mut place = self.next[HEAD];
-        while self.open > 0 {
-            let Some(left) = steps.checked_sub(1) else { return Answer::Unknown };
+    fn run(mut self, steps: &mut u64) -> SearchResult {
+        let mut position = self.next[HEAD];
+        while self.remaining > 0 {
+            let Some(left) = steps.checked_sub(1) else { return SearchResult::Unknown };
             *steps = left;
-            let (entry, is_call) = if place == NONE { (NONE, false) } else { self.at[place] };
+            let (entry, is_call) =
+                if position == NONE { (NONE, false) } else { self.nodes[position] };
             if is_call {
-                place = if self.take(entry) { self.next[HEAD] } else { self.next[place] };
-            } else if let Some(entry) = self.go_back() {
-                place = self.next[self.places[entry].0];
+                position =
+                    if self.try_linearize(entry) { self.next[HEAD] } else { self.next[position] };
+            } else if let Some(entry) = self.backtrack() {
+                position = self.next[self.positions[entry].0];
             } else {
-                return Answer::Impossible;
+                return SearchResult::Impossible;
             }
         }
-        Answer::Linearizable
+        SearchResult::Linearizable
     }
 
     /// Takes an entry as the next one of the order, if it fits and this has not been tried.
-    fn take(&mut self, entry: usize) -> bool {
+    fn try_linearize(&mut self, entry: usize) -> bool {
         let Some(state) = self.entries[entry].step.apply(self.state) else { return false };
-        self.taken.set(entry, true);
-        if !self.is_new(state) {
-            self.taken.set(entry, false);
+        self.linearized.set(entry, true);
+        if !self.mark_visited(state) {
+            self.linearized.set(entry, false);
             return false;
         }
         self.path.push((entry, self.state));
         self.state = state;
-        let (call, back) = self.places[entry];
+        let (call, ret) = self.positions[entry];
         self.unlink(call);
-        if back != NONE {
-            self.open -= 1;
-            self.unlink(back);
+        if ret != NONE {
+            self.remaining -= 1;
+            self.unlink(ret);
         }
         true
     }
 
     /// Gives back the last entry for which there may be another choice.
-    fn go_back(&mut self) -> Option<usize> {
+    fn backtrack(&mut self) -> Option<usize> {
         loop {
             let (entry, state) = self.path.pop()?;
-            let is_free = self.entries[entry].step.is_read() && state == self.state;
+            let is_pure_read = self.entries[entry].step.is_read() && state == self.state;
             self.state = state;
-            self.taken.set(entry, false);
-            let (call, back) = self.places[entry];
-            if back != NONE {
-                self.open += 1;
-                self.link(back);
+            self.linearized.set(entry, false);
+            let (call, ret) = self.positions[entry];
+            if ret != NONE {
+                self.remaining += 1;
+                self.link(ret);
             }
             self.link(call);
-            if !is_free {
+            if !is_pure_read {
                 return Some(entry);
             }
         }
     }
 
-    fn is_new(&mut self, state: State) -> bool {
-        let key = self.taken.key(state);
+    fn mark_visited(&mut self, state: State) -> bool {
+        let key = self.linearized.key(state);
         if self.seen.contains(key) {
             return false;
         }
         self.seen.insert(key.into())
     }
 
-    fn unlink(&mut self, place: usize) {
-        let (before, after) = (self.previous[place], self.next[place]);
+    fn unlink(&mut self, position: usize) {
+        let (before, after) = (self.previous[position], self.next[position]);
         self.next[before] = after;
         if after != NONE {
             self.previous[after] = before;
         }
     }
 
-    fn link(&mut self, place: usize) {
-        let (before, after) = (self.previous[place], self.next[place]);
-        self.next[before] = place;
+    fn link(&mut self, position: usize) {
+        let (before, after) = (self.previous[position], self.next[position]);
+        self.next[before] = position;
         if after != NONE {
-            self.previous[after] = place;
+            self.previous[after] = position;
         }
     }
 }
 
 /// Which entries are taken. Those with a return come first, by their calls, so that all but a window is full or empty.
-struct Taken {
+struct EntrySet {
     /// The bit of each entry.
     bits: Vec<usize>,
     words: Vec<u64>,
@@ -178,25 +180,25 @@ struct Taken {
     key: Vec<u64>,
 }
 
-impl Taken {
+impl EntrySet {
     fn new(entries: &[Entry]) -> Self {
         let mut order: Vec<usize> = (0..entries.len()).collect();
         order.sort_by_key(|entry| (entries[*entry].returned.is_none(), entries[*entry].invoked));
         let known = entries.iter().filter(|entry| entry.returned.is_some()).count();
         let unknown = known.div_ceil(64);
         let mut bits = vec![0; entries.len()];
-        for (place, entry) in order.into_iter().enumerate() {
-            bits[entry] = if place < known { place } else { unknown * 64 + place - known };
+        for (position, entry) in order.into_iter().enumerate() {
+            bits[entry] = if position < known { position } else { unknown * 64 + position - known };
         }
         let words = vec![0; unknown + (entries.len() - known).div_ceil(64)];
         Self { bits, words, unknown, full: 0, count: 0, key: Vec::new() }
     }
 
-    fn set(&mut self, entry: usize, is_taken: bool) {
+    fn set(&mut self, entry: usize, value: bool) {
         let bit = self.bits[entry];
         let (word, mask) = (bit / 64, 1 << (bit % 64));
         let is_known = word < self.unknown;
-        if is_taken {
+        if value {
             self.words[word] |= mask;
             self.count += u64::from(is_known);
         } else {
@@ -230,16 +232,16 @@ impl Taken {
 
 /// Gives the few entries that cannot be put in order, out of many that cannot: the shortest beginning of the history that fails, without
 /// the reads and the unread writes that do not matter. Takes `steps_max` steps in all, and gives what it has when they are used up.
-pub(super) fn shortest(entries: &[Entry], steps_max: u64) -> Vec<Entry> {
+pub(super) fn shrink(entries: &[Entry], steps_max: u64) -> Vec<Entry> {
     let left = std::cell::Cell::new(steps_max);
-    let fails = |some: &[Entry]| {
+    let fails = |subset: &[Entry]| {
         let mut steps = left.get();
-        let answer = search(some, &mut steps);
+        let answer = search(subset, &mut steps);
         left.set(steps);
-        answer == Answer::Impossible
+        answer == SearchResult::Impossible
     };
     let mut budget = 600_u32;
-    let mut kept = thin_out(beginning(entries, &fails), &mut budget, &fails);
+    let mut kept = remove_chunks(failing_prefix(entries, &fails), &mut budget, &fails);
     for index in 0..kept.len() {
         let mut weaker = kept.clone();
         weaker[index].step = kept[index].step.unanswered();
@@ -247,11 +249,11 @@ pub(super) fn shortest(entries: &[Entry], steps_max: u64) -> Vec<Entry> {
             kept = weaker;
         }
     }
-    thin_out(kept, &mut budget, &fails)
+    remove_chunks(kept, &mut budget, &fails)
 }
 
 /// Leaves out ever smaller parts, as long as what remains fails.
-fn thin_out(
+fn remove_chunks(
     mut kept: Vec<Entry>,
     budget: &mut u32,
     fails: &impl Fn(&[Entry]) -> bool,
@@ -261,7 +263,7 @@ fn thin_out(
         let mut start = 0;
         while start < kept.len() && *budget > 0 {
             let part = start..kept.len().min(start + size);
-            let rest = without(&kept, part);
+            let rest = without_range(&kept, part);
             if rest.len() < kept.len() {
                 *budget -= 1;
                 if fails(&rest) {
@@ -277,10 +279,10 @@ fn thin_out(
 }
 
 /// Cuts the history at the earliest return up to which it fails. What was open then is unknown.
-fn beginning(entries: &[Entry], fails: &impl Fn(&[Entry]) -> bool) -> Vec<Entry> {
+fn failing_prefix(entries: &[Entry], fails: &impl Fn(&[Entry]) -> bool) -> Vec<Entry> {
     let mut ends: Vec<Nanos> = entries.iter().filter_map(|entry| entry.returned).collect();
     ends.sort_unstable();
-    let until = |end: Nanos| -> Vec<Entry> {
+    let prefix = |end: Nanos| -> Vec<Entry> {
         let begun = entries.iter().filter(|entry| entry.invoked <= end);
         begun
             .filter_map(|entry| match entry.returned {
@@ -290,20 +292,20 @@ fn beginning(entries: &[Entry], fails: &impl Fn(&[Entry]) -> bool) -> Vec<Entry>
             })
             .collect()
     };
-    let first = ends.partition_point(|end| !fails(&until(*end)));
-    ends.get(first).map_or_else(|| entries.to_vec(), |end| until(*end))
+    let first = ends.partition_point(|end| !fails(&prefix(*end)));
+    ends.get(first).map_or_else(|| entries.to_vec(), |end| prefix(*end))
 }
 
 /// Leaves out what may be left out of a part: reads, and writes whose value no other entry depends on.
-fn without(entries: &[Entry], part: std::ops::Range<usize>) -> Vec<Entry> {
+fn without_range(entries: &[Entry], part: std::ops::Range<usize>) -> Vec<Entry> {
     let stays = |index: usize| {
         let step = &entries[index].step;
         let is_seen = |(other, entry): (usize, &Entry)| {
             other != index && !part.contains(&other) && entry.step.depends_on(step)
         };
-        let may_go =
+        let is_removable =
             step.is_read() || step.is_plain_write() && !entries.iter().enumerate().any(is_seen);
-        !(part.contains(&index) && may_go)
+        !(part.contains(&index) && is_removable)
     };
     (0..entries.len()).filter(|index| stays(*index)).map(|index| entries[index]).collect()
 }

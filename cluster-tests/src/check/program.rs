@@ -30,9 +30,10 @@ pub fn run(line: &Line) -> Outcome<ExitCode> {
     let rules = match &line.rules {
         None => Rules::default(),
         Some(path) => {
-            let named = |text: String| Failure::new(text).during(path.display());
-            let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
-            serde_json::from_str(&text).map_err(|error| named(error.to_string()))?
+            let with_path = |text: String| Failure::new(text).during(path.display());
+            let text =
+                std::fs::read_to_string(path).map_err(|error| with_path(error.to_string()))?;
+            serde_json::from_str(&text).map_err(|error| with_path(error.to_string()))?
         }
     };
     let verdict = check(&history::read(&line.file)?, &rules);

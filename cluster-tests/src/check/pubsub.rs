@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use super::rules::nanos;
 use super::run::{Run, Workload};
 use super::verdict::Verdict;
-use crate::check::history::{Call, Happening, Line, LossCause, Nanos, Operation};
+use crate::check::history::{Call, Line, LossCause, Nanos, Operation, ProcessEvent};
 
 const NAME: &str = "pubsub";
 
 /// A message that came.
-struct Heard<'a> {
+struct Delivery<'a> {
     at: Nanos,
     channel: &'a str,
     publisher: u32,
@@ -24,8 +24,8 @@ struct Heard<'a> {
 }
 
 /// One subscription of one subscriber to one channel, from confirmation to end.
-struct Epoch<'a> {
-    asked: Nanos,
+struct Subscription<'a> {
+    requested: Nanos,
     confirmed: Nanos,
     /// From when on messages may be missing.
     ending: Nanos,
@@ -36,42 +36,49 @@ struct Epoch<'a> {
 
 /// What one subscriber has seen, in its order.
 #[derive(Default)]
-struct Ear<'a> {
-    heard: Vec<Heard<'a>>,
+struct SubscriberLog<'a> {
+    deliveries: Vec<Delivery<'a>>,
     lost: Vec<(Nanos, LossCause, Option<u64>)>,
-    epochs: BTreeMap<&'a str, Vec<Epoch<'a>>>,
+    subscriptions: BTreeMap<&'a str, Vec<Subscription<'a>>>,
 }
 
 /// The messages of each client, by number.
-type Published<'a> = BTreeMap<(u32, u64), &'a Operation>;
+type PublishIndex<'a> = BTreeMap<(u32, u64), &'a Operation>;
 
 /// The messages to one channel, by client and in the order of their numbers.
 type Channel<'a> = BTreeMap<u32, Vec<(u64, &'a Operation)>>;
 
 /// Checks all subscribers.
 pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
-    let mut published: Published<'_> = BTreeMap::new();
+    let mut published: PublishIndex<'_> = BTreeMap::new();
     let mut channels: BTreeMap<&str, Channel<'_>> = BTreeMap::new();
     for (key, (workload, operations)) in &run.keys {
         for operation in operations.iter().filter(|_| *workload == Workload::Messages) {
             let Call::Publish { number } = operation.call else { continue };
             published.insert((operation.client, number), operation);
-            let of_channel = channels.entry(*key).or_default();
-            of_channel.entry(operation.client).or_default().push((number, operation));
+            let by_client = channels.entry(*key).or_default();
+            by_client.entry(operation.client).or_default().push((number, operation));
         }
     }
     for messages in channels.values_mut().flat_map(BTreeMap::values_mut) {
         messages.sort_by_key(|(number, _)| *number);
     }
-    for (subscriber, ear) in ears(run) {
-        verdict.count(NAME, ear.heard.len());
-        check_heard(run, subscriber, &ear, &published, verdict);
-        for (channel, epochs) in &ear.epochs {
+    for (subscriber, log) in subscriber_logs(run) {
+        verdict.count(NAME, log.deliveries.len());
+        check_deliveries(run, subscriber, &log, &published, verdict);
+        for (channel, subscriptions) in &log.subscriptions {
             let Some(publishers) = channels.get(channel) else { continue };
-            for epoch in epochs {
+            for subscription in subscriptions {
                 for messages in publishers.values() {
-                    Gaps { run, ear: &ear, epoch, channel, messages, published: &published }
-                        .check(subscriber, verdict);
+                    GapCheck {
+                        run,
+                        log: &log,
+                        subscription,
+                        channel,
+                        messages,
+                        published: &published,
+                    }
+                    .check(subscriber, verdict);
                 }
             }
         }
@@ -79,122 +86,136 @@ pub(super) fn check(run: &Run<'_>, verdict: &mut Verdict) {
 }
 
 /// Sorts what is in the history by subscriber. A subscription at a node whose process ends, ends with it.
-fn ears<'a>(run: &Run<'a>) -> BTreeMap<u32, Ear<'a>> {
-    let mut ears: BTreeMap<u32, Ear<'_>> = BTreeMap::new();
+fn subscriber_logs<'a>(run: &Run<'a>) -> BTreeMap<u32, SubscriberLog<'a>> {
+    let mut logs: BTreeMap<u32, SubscriberLog<'_>> = BTreeMap::new();
     for line in run.lines {
         match line {
             Line::Heard { at, subscriber, channel, publisher, number, .. } => {
                 let (at, publisher, number) = (*at, *publisher, *number);
-                let heard = Heard { at, channel, publisher, number, line };
-                ears.entry(*subscriber).or_default().heard.push(heard);
+                let delivery = Delivery { at, channel, publisher, number, line };
+                logs.entry(*subscriber).or_default().deliveries.push(delivery);
             }
             Line::Lost { at, subscriber, cause, count, .. } => {
-                ears.entry(*subscriber).or_default().lost.push((*at, *cause, *count));
+                logs.entry(*subscriber).or_default().lost.push((*at, *cause, *count));
             }
             Line::Subscribed { invoked, at, node, subscriber, channel } => {
-                let ends = |what: &Happening| {
-                    matches!(what, Happening::Killed | Happening::Left | Happening::Ended)
+                let is_exit = |event: &ProcessEvent| {
+                    matches!(event, ProcessEvent::Killed | ProcessEvent::Left | ProcessEvent::Ended)
                 };
                 let ending = run
                     .processes
                     .iter()
-                    .find(|(when, which, what)| when >= at && which == node && ends(what))
+                    .find(|(when, exited, event)| when >= at && exited == node && is_exit(event))
                     .map_or(Nanos::MAX, |(when, ..)| *when);
-                let (asked, confirmed, ended) = (*invoked, *at, Nanos::MAX);
-                let epoch = Epoch { asked, confirmed, ending, ended, line };
-                let ear = ears.entry(*subscriber).or_default();
-                ear.epochs.entry(channel).or_default().push(epoch);
+                let (requested, confirmed, ended) = (*invoked, *at, Nanos::MAX);
+                let subscription = Subscription { requested, confirmed, ending, ended, line };
+                let log = logs.entry(*subscriber).or_default();
+                log.subscriptions.entry(channel).or_default().push(subscription);
             }
             Line::Unsubscribed { invoked, at, subscriber, channel, .. } => {
-                let ear = ears.entry(*subscriber).or_default();
-                let last =
-                    ear.epochs.get_mut(channel.as_str()).and_then(|epochs| epochs.last_mut());
-                if let Some(epoch) = last {
-                    epoch.ending = epoch.ending.min(*invoked);
-                    epoch.ended = *at;
+                let log = logs.entry(*subscriber).or_default();
+                let last = log
+                    .subscriptions
+                    .get_mut(channel.as_str())
+                    .and_then(|subscriptions| subscriptions.last_mut());
+                if let Some(subscription) = last {
+                    subscription.ending = subscription.ending.min(*invoked);
+                    subscription.ended = *at;
                 }
             }
             _ => {}
         }
     }
-    ears
+    logs
 }
 
 /// Checks the messages that came.
-fn check_heard(
+fn check_deliveries(
     run: &Run<'_>,
     subscriber: u32,
-    ear: &Ear<'_>,
-    published: &Published<'_>,
+    log: &SubscriberLog<'_>,
+    published: &PublishIndex<'_>,
     verdict: &mut Verdict,
 ) {
-    let mut last: BTreeMap<(u32, &str), &Heard<'_>> = BTreeMap::new();
-    for heard in &ear.heard {
-        let mut find = |text: &str, more: Option<Line>| {
-            let lines = more.into_iter().chain([heard.line.clone()]).collect();
-            verdict.find(NAME, format!("{}/{subscriber}", heard.channel), text, lines);
+    let mut last: BTreeMap<(u32, &str), &Delivery<'_>> = BTreeMap::new();
+    for delivery in &log.deliveries {
+        let mut report = |text: &str, context: Option<Line>| {
+            let lines = context.into_iter().chain([delivery.line.clone()]).collect();
+            verdict.report(NAME, format!("{}/{subscriber}", delivery.channel), text, lines);
         };
-        let place = if run.rules.order_across_channels { "" } else { heard.channel };
-        if let Some(before) = last.insert((heard.publisher, place), heard) {
-            if before.number == heard.number {
-                find("repeated: the same message twice", Some(before.line.clone()));
-            } else if before.number > heard.number {
-                find("out of order: an older message after a newer one", Some(before.line.clone()));
+        let scope = if run.rules.order_across_channels { "" } else { delivery.channel };
+        if let Some(before) = last.insert((delivery.publisher, scope), delivery) {
+            if before.number == delivery.number {
+                report("repeated: the same message twice", Some(before.line.clone()));
+            } else if before.number > delivery.number {
+                report(
+                    "out of order: an older message after a newer one",
+                    Some(before.line.clone()),
+                );
             }
         }
-        let is_inside = |epoch: &Epoch<'_>| epoch.asked <= heard.at && heard.at <= epoch.ended;
-        let epochs = ear.epochs.get(heard.channel).map_or(&[][..], Vec::as_slice);
-        if !epochs.iter().any(is_inside) {
-            find("heard while not subscribed", epochs.last().map(|epoch| epoch.line.clone()));
+        let is_inside = |subscription: &Subscription<'_>| {
+            subscription.requested <= delivery.at && delivery.at <= subscription.ended
+        };
+        let subscriptions = log.subscriptions.get(delivery.channel).map_or(&[][..], Vec::as_slice);
+        if !subscriptions.iter().any(is_inside) {
+            report(
+                "heard while not subscribed",
+                subscriptions.last().map(|subscription| subscription.line.clone()),
+            );
         }
-        let Some(message) = published.get(&(heard.publisher, heard.number)) else {
-            find("invented: nobody has published it", None);
+        let Some(message) = published.get(&(delivery.publisher, delivery.number)) else {
+            report("invented: nobody has published it", None);
             continue;
         };
-        let shown = Some(Line::Operation((*message).clone()));
-        if message.key != heard.channel {
-            find("crossed: it was published to another channel", shown);
+        let evidence = Some(Line::Operation((*message).clone()));
+        if message.key != delivery.channel {
+            report("crossed: it was published to another channel", evidence);
         } else if message.is_failed() {
-            find("heard although its publication surely failed", shown);
-        } else if message.invoked > heard.at {
-            find("heard before it was published", shown);
+            report("heard although its publication surely failed", evidence);
+        } else if message.invoked > delivery.at {
+            report("heard before it was published", evidence);
         }
     }
 }
 
 /// One publisher's messages to one channel, beside what a subscriber heard of them.
-struct Gaps<'r, 'a> {
+struct GapCheck<'r, 'a> {
     run: &'r Run<'a>,
-    ear: &'r Ear<'a>,
-    epoch: &'r Epoch<'a>,
+    log: &'r SubscriberLog<'a>,
+    subscription: &'r Subscription<'a>,
     channel: &'r str,
     messages: &'r [(u64, &'a Operation)],
-    published: &'r Published<'a>,
+    published: &'r PublishIndex<'a>,
 }
 
-impl Gaps<'_, '_> {
+impl GapCheck<'_, '_> {
     fn check(&self, subscriber: u32, verdict: &mut Verdict) {
-        let epoch = self.epoch;
-        let from = epoch.confirmed;
-        let due_by = epoch.ending.min(self.run.end);
-        let heard: BTreeMap<u64, &Heard<'_>> = self
-            .ear
-            .heard
+        let subscription = self.subscription;
+        let from = subscription.confirmed;
+        let due_by = subscription.ending.min(self.run.end);
+        let received: BTreeMap<u64, &Delivery<'_>> = self
+            .log
+            .deliveries
             .iter()
-            .filter(|heard| heard.channel == self.channel)
-            .filter(|heard| epoch.asked <= heard.at && heard.at <= epoch.ended)
-            .filter(|heard| self.messages.first().is_some_and(|m| m.1.client == heard.publisher))
-            .map(|heard| (heard.number, heard))
+            .filter(|received| received.channel == self.channel)
+            .filter(|received| {
+                subscription.requested <= received.at && received.at <= subscription.ended
+            })
+            .filter(|received| {
+                self.messages.first().is_some_and(|m| m.1.client == received.publisher)
+            })
+            .map(|received| (received.number, received))
             .collect();
-        let newest = heard.keys().next_back().copied();
+        let newest = received.keys().next_back().copied();
         // While the network is bad, what nothing has overtaken may still be under way.
         let within = nanos(self.run.rules.deliver_within_ms);
         let is_calm = self.run.is_calm(due_by.saturating_sub(within), due_by);
         let mut missing: Vec<&Operation> = Vec::new();
-        let mut before: Option<&Heard<'_>> = None;
+        let mut before: Option<&Delivery<'_>> = None;
         for (number, message) in self.messages {
-            if let Some(next) = heard.get(number) {
-                self.judge(subscriber, before, &mut missing, Some(next), verdict);
+            if let Some(next) = received.get(number) {
+                self.check_gap(subscriber, before, &mut missing, Some(next), verdict);
                 before = Some(next);
                 continue;
             }
@@ -205,57 +226,58 @@ impl Gaps<'_, '_> {
                 missing.push(message);
             }
         }
-        self.judge(subscriber, before, &mut missing, None, verdict);
+        self.check_gap(subscriber, before, &mut missing, None, verdict);
     }
 
     /// Looks whether the subscriber was told of what is missing between two messages.
-    fn judge(
+    fn check_gap(
         &self,
         subscriber: u32,
-        before: Option<&Heard<'_>>,
+        before: Option<&Delivery<'_>>,
         missing: &mut Vec<&Operation>,
-        next: Option<&Heard<'_>>,
+        next: Option<&Delivery<'_>>,
         verdict: &mut Verdict,
     ) {
         let missing = std::mem::take(missing);
         let Some(first) = missing.first() else { return };
         let rules = self.run.rules;
-        let confirmed = self.epoch.confirmed;
+        let confirmed = self.subscription.confirmed;
         if rules.untold_while_apart && !self.run.is_calm(confirmed, first.returned) {
             return;
         }
         // A loss may be told before messages that wait already: but they had been published by then.
-        let from = before.map_or(self.epoch.asked, |heard| {
-            let message = self.published.get(&(heard.publisher, heard.number));
-            message.map_or(heard.at, |message| message.invoked)
+        let from = before.map_or(self.subscription.requested, |delivery| {
+            let message = self.published.get(&(delivery.publisher, delivery.number));
+            message.map_or(delivery.at, |message| message.invoked)
         });
-        let until = next.map_or(Nanos::MAX, |heard| heard.at);
+        let until = next.map_or(Nanos::MAX, |delivery| delivery.at);
         let covers = |cause: &LossCause| match cause {
             LossCause::Slow | LossCause::Links => true,
             LossCause::Link(node) => missing.iter().any(|message| message.node == *node),
             LossCause::Keyspace => false,
         };
-        let told: Vec<Option<u64>> = self
-            .ear
+        let reported: Vec<Option<u64>> = self
+            .log
             .lost
             .iter()
             .filter(|(at, cause, _)| (from..=until).contains(at) && covers(cause))
             .map(|(.., count)| *count)
             .collect();
-        let counted: Option<u64> = told.iter().copied().sum();
-        if !told.is_empty() && counted.is_none_or(|counted| counted >= missing.len() as u64) {
+        let counted: Option<u64> = reported.iter().copied().sum();
+        if !reported.is_empty() && counted.is_none_or(|counted| counted >= missing.len() as u64) {
             return;
         }
-        let text = if told.is_empty() {
+        let text = if reported.is_empty() {
             format!("silent gap: {} messages are missing, and nothing was told", missing.len())
         } else {
-            let told = counted.unwrap_or(0);
-            format!("{} messages are missing, and only {told} were told", missing.len())
+            let reported = counted.unwrap_or(0);
+            format!("{} messages are missing, and only {reported} were told", missing.len())
         };
-        let subscription = [self.epoch.line.clone()].into_iter();
-        let heard = [before, next].into_iter().flatten().map(|heard| heard.line.clone());
+        let subscribed = [self.subscription.line.clone()].into_iter();
+        let neighbour =
+            [before, next].into_iter().flatten().map(|neighbour| neighbour.line.clone());
         let lines = missing.iter().map(|message| Line::Operation((*message).clone()));
-        let lines = subscription.chain(heard).chain(lines).collect();
-        verdict.find(NAME, format!("{}/{subscriber}", self.channel), text, lines);
+        let lines = subscribed.chain(neighbour).chain(lines).collect();
+        verdict.report(NAME, format!("{}/{subscriber}", self.channel), text, lines);
     }
 }

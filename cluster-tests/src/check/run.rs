@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::rules::{Rules, nanos};
 use super::verdict::Verdict;
-use crate::check::history::{Call, Happening, Installation, Line, Nanos, Operation};
+use crate::check::history::{Call, FaultOutcome, Line, Nanos, Operation, ProcessEvent};
 
 /// What clients do with a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +24,7 @@ pub(super) enum Workload {
 
 impl Workload {
     /// Gives the workload that a call belongs to, and how surely: `Delete` and the like are in several.
-    const fn of(call: &Call) -> (Self, bool) {
+    const fn of_call(call: &Call) -> (Self, bool) {
         match call {
             Call::Read | Call::Write(_) | Call::Delete => (Self::Register, false),
             Call::Cas { .. } => (Self::Register, true),
@@ -40,19 +40,20 @@ impl Workload {
     }
 
     /// Gives the workload of a key, or none if its calls do not go together.
-    fn of_all(operations: &[&Operation]) -> Option<Self> {
-        let all = || operations.iter().map(|operation| Self::of(&operation.call));
-        let weakest = all().map(|(workload, _)| workload).min()?;
-        let sure = all().find(|(_, is_sure)| *is_sure).map_or(weakest, |(workload, _)| workload);
-        let fits = |(workload, is_sure): (Self, bool)| {
-            workload == sure
-                || !is_sure
+    fn of_key(operations: &[&Operation]) -> Option<Self> {
+        let all = || operations.iter().map(|operation| Self::of_call(&operation.call));
+        let fallback = all().map(|(workload, _)| workload).min()?;
+        let chosen =
+            all().find(|(_, is_unique)| *is_unique).map_or(fallback, |(workload, _)| workload);
+        let fits = |(workload, is_unique): (Self, bool)| {
+            workload == chosen
+                || !is_unique
                     && matches!(
-                        (workload, sure),
+                        (workload, chosen),
                         (Self::Register, Self::Expiry) | (Self::Hash, Self::Bound)
                     )
         };
-        all().all(fits).then_some(sure)
+        all().all(fits).then_some(chosen)
     }
 }
 
@@ -64,10 +65,10 @@ pub(super) struct Run<'a> {
     /// The operations of each key by the time of their invocation.
     pub(super) keys: BTreeMap<&'a str, (Workload, Vec<&'a Operation>)>,
     /// What happened to processes, by time.
-    pub(super) processes: Vec<(Nanos, u8, Happening)>,
+    pub(super) processes: Vec<(Nanos, u8, ProcessEvent)>,
     /// The latest time of any line.
     pub(super) end: Nanos,
-    disturbed: Vec<(Nanos, Nanos)>,
+    fault_periods: Vec<(Nanos, Nanos)>,
 }
 
 impl<'a> Run<'a> {
@@ -81,7 +82,7 @@ impl<'a> Run<'a> {
                 }
                 Line::Process { at, node, what } => processes.push((*at, *node, *what)),
                 Line::Overflow { lines } => {
-                    verdict.give_up(format!("{lines} lines of the history were not kept"));
+                    verdict.mark_undecided(format!("{lines} lines of the history were not kept"));
                 }
                 _ => {}
             }
@@ -90,33 +91,35 @@ impl<'a> Run<'a> {
         let mut keys = BTreeMap::new();
         for (key, mut operations) in by_key {
             operations.sort_by_key(|operation| (operation.invoked, operation.returned));
-            match Workload::of_all(&operations) {
+            match Workload::of_key(&operations) {
                 Some(workload) => drop(keys.insert(key, (workload, operations))),
-                None => verdict.give_up(format!("{key}: calls of several workloads on one key")),
+                None => {
+                    verdict.mark_undecided(format!("{key}: calls of several workloads on one key"))
+                }
             }
         }
         let end = lines.iter().map(Line::at).max().unwrap_or(0);
-        let disturbed = disturbed(lines, &processes, nanos(rules.settle_ms));
-        Self { rules, lines, keys, processes, end, disturbed }
+        let fault_periods = fault_periods(lines, &processes, nanos(rules.settle_ms));
+        Self { rules, lines, keys, processes, end, fault_periods }
     }
 
     /// Gives until when something was wrong, if something was at `time`.
-    pub(super) fn disturbed_at(&self, time: Nanos) -> Option<Nanos> {
-        let next = self.disturbed.partition_point(|(_, end)| *end < time);
-        self.disturbed.get(next).filter(|(begin, _)| *begin <= time).map(|(_, end)| *end)
+    pub(super) fn fault_end(&self, time: Nanos) -> Option<Nanos> {
+        let next = self.fault_periods.partition_point(|(_, end)| *end < time);
+        self.fault_periods.get(next).filter(|(begin, _)| *begin <= time).map(|(_, end)| *end)
     }
 
     /// Tells whether nothing was wrong from `from` to `to`.
     pub(super) fn is_calm(&self, from: Nanos, to: Nanos) -> bool {
-        let next = self.disturbed.partition_point(|(_, end)| *end < from);
-        self.disturbed.get(next).is_none_or(|(begin, _)| *begin > to)
+        let next = self.fault_periods.partition_point(|(_, end)| *end < from);
+        self.fault_periods.get(next).is_none_or(|(begin, _)| *begin > to)
     }
 }
 
 /// Gives the times of faults, with the time after each in which it may have effects, merged and sorted.
-fn disturbed(
+fn fault_periods(
     lines: &[Line],
-    processes: &[(Nanos, u8, Happening)],
+    processes: &[(Nanos, u8, ProcessEvent)],
     settle: Nanos,
 ) -> Vec<(Nanos, Nanos)> {
     let mut faults: BTreeMap<(Nanos, &str), Option<Nanos>> = BTreeMap::new();
@@ -124,9 +127,9 @@ fn disturbed(
     let mut leaderless = None;
     for line in lines {
         match line {
-            Line::Fault { at, until, family, outcome, .. } if *outcome != Installation::Skipped => {
-                let known = faults.entry((*at, family)).or_default();
-                *known = known.or(*until);
+            Line::Fault { at, until, family, outcome, .. } if *outcome != FaultOutcome::Skipped => {
+                let end = faults.entry((*at, family)).or_default();
+                *end = end.or(*until);
             }
             Line::Leader { at, node: None, .. } => leaderless = leaderless.or(Some(*at)),
             Line::Leader { at, node: Some(_), .. } => {
@@ -138,15 +141,15 @@ fn disturbed(
     times.extend(faults.into_iter().map(|((at, _), until)| (at, until.unwrap_or(Nanos::MAX))));
     times.extend(leaderless.map(|since| (since, Nanos::MAX)));
     let mut paused: BTreeMap<u8, Nanos> = BTreeMap::new();
-    for (at, node, what) in processes {
-        match what {
-            Happening::Paused => drop(paused.entry(*node).or_insert(*at)),
-            Happening::Started
-            | Happening::Killed
-            | Happening::Continued
-            | Happening::Left
-            | Happening::Ended => times.push((paused.remove(node).unwrap_or(*at), *at)),
-            Happening::SessionEnded | Happening::SessionRenewed => {}
+    for (at, node, event) in processes {
+        match event {
+            ProcessEvent::Paused => drop(paused.entry(*node).or_insert(*at)),
+            ProcessEvent::Started
+            | ProcessEvent::Killed
+            | ProcessEvent::Continued
+            | ProcessEvent::Left
+            | ProcessEvent::Ended => times.push((paused.remove(node).unwrap_or(*at), *at)),
+            ProcessEvent::SessionEnded | ProcessEvent::SessionRenewed => {}
         }
     }
     times.extend(paused.into_values().map(|since| (since, Nanos::MAX)));

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::cell::{Cell, Change, Problem};
+use super::cell::{Anomaly, Cell, Change};
 use super::run::{Run, Workload};
 use super::verdict::Verdict;
 use crate::check::history::{Answer, Call, Line, Operation};
@@ -35,7 +35,7 @@ fn change(operation: &Operation) -> Option<(u64, Option<u64>)> {
 }
 
 /// Gives what a read of the whole has shown.
-fn shown(operation: &Operation) -> Option<Vec<(u64, u64)>> {
+fn read_entries(operation: &Operation) -> Option<Vec<(u64, u64)>> {
     match operation.answer()? {
         Answer::Values(values) => Some(values.iter().map(|value| (*value, *value)).collect()),
         Answer::Pairs(pairs) => Some(pairs.iter().map(|(f, v)| (u64::from(*f), *v)).collect()),
@@ -55,48 +55,48 @@ fn check_key(key: &str, operations: &[&Operation], verdict: &mut Verdict) {
     let reads: Vec<(&Operation, BTreeMap<u64, u64>)> = operations
         .iter()
         .filter_map(|operation| {
-            let shown = shown(operation)?;
-            let held: BTreeMap<u64, u64> = shown.iter().copied().collect();
-            if held.len() < shown.len() {
+            let entries = read_entries(operation)?;
+            let contents: BTreeMap<u64, u64> = entries.iter().copied().collect();
+            if contents.len() < entries.len() {
                 let lines = vec![Line::Operation((*operation).clone())];
-                verdict.find(NAME, key, "an element or field is there twice", lines);
+                verdict.report(NAME, key, "an element or field is there twice", lines);
             }
-            Some((*operation, held))
+            Some((*operation, contents))
         })
         .collect();
     verdict.count(NAME, reads.len());
-    let mut told: BTreeMap<u64, ()> = BTreeMap::new();
-    for (read, held) in &reads {
+    let mut reported: BTreeMap<u64, ()> = BTreeMap::new();
+    for (read, contents) in &reads {
         let span = (read.invoked, read.returned);
-        let unknown = held.keys().filter(|element| !cells.contains_key(element));
-        for element in unknown.filter(|element| told.insert(**element, ()).is_none()) {
+        let unknown = contents.keys().filter(|element| !cells.contains_key(element));
+        for element in unknown.filter(|element| reported.insert(**element, ()).is_none()) {
             let text = "read what nobody has written";
             let lines = vec![Line::Operation((*read).clone())];
-            verdict.find(NAME, format!("{key}/{element}"), text, lines);
+            verdict.report(NAME, format!("{key}/{element}"), text, lines);
         }
         for (element, cell) in &cells {
-            let Err(problem) = cell.check(span, held.get(element).copied()) else { continue };
-            if told.insert(*element, ()).is_none() {
-                let text = name(&problem, *element, read, &reads);
-                let (_, shown) = problem.told();
-                let shown = shown.into_iter().chain([*read]);
-                let lines = shown.map(|one| Line::Operation(one.clone())).collect();
-                verdict.find(NAME, format!("{key}/{element}"), text, lines);
+            let Err(problem) = cell.check(span, contents.get(element).copied()) else { continue };
+            if reported.insert(*element, ()).is_none() {
+                let text = describe(&problem, *element, read, &reads);
+                let (_, evidence) = problem.describe();
+                let evidence = evidence.into_iter().chain([*read]);
+                let lines = evidence.map(|op| Line::Operation(op.clone())).collect();
+                verdict.report(NAME, format!("{key}/{element}"), text, lines);
             }
         }
     }
 }
 
-fn name(
-    problem: &Problem<'_>,
+fn describe(
+    problem: &Anomaly<'_>,
     element: u64,
     read: &Operation,
     reads: &[(&Operation, BTreeMap<u64, u64>)],
 ) -> &'static str {
-    let Problem::Missing(_) = problem else { return problem.told().0 };
+    let Anomaly::Missing(_) = problem else { return problem.describe().0 };
     let comes_back = reads
         .iter()
-        .any(|(later, held)| later.invoked > read.returned && held.contains_key(&element));
+        .any(|(later, contents)| later.invoked > read.returned && contents.contains_key(&element));
     if comes_back {
         "stale: what is acknowledged is missing in a read, and comes later"
     } else {

@@ -11,7 +11,7 @@ use crate::check::history::Line;
 /// How many findings of a checker with the same text are given in full, so that others are, too.
 const SAME_TEXT_MAX: usize = 5;
 /// How many lines of one finding are printed.
-const LINES_TOLD_MAX: usize = 40;
+const PRINTED_LINES_MAX: usize = 40;
 
 /// A promise that was not kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl Verdict {
         count.operations += operations as u64;
     }
 
-    pub(super) fn find(
+    pub(super) fn report(
         &mut self,
         checker: &'static str,
         key: impl Into<String>,
@@ -79,19 +79,19 @@ impl Verdict {
     ) {
         self.counts.entry(checker).or_default().findings += 1;
         let (key, text) = (key.into(), text.into());
-        if self.is_room_for(checker, &text) {
+        if self.has_room_for(checker, &text) {
             self.findings.push(Finding { checker, key, text, lines });
         }
     }
 
     /// Tells whether another such finding would be given in full.
-    pub(super) fn is_room_for(&self, checker: &'static str, text: &str) -> bool {
-        let own = || self.findings.iter().filter(|finding| finding.checker == checker);
-        let same = own().filter(|finding| finding.text == text).count();
-        same < SAME_TEXT_MAX && (own().count() as u64) < self.findings_max
+    pub(super) fn has_room_for(&self, checker: &'static str, text: &str) -> bool {
+        let by_checker = || self.findings.iter().filter(|finding| finding.checker == checker);
+        let same = by_checker().filter(|finding| finding.text == text).count();
+        same < SAME_TEXT_MAX && (by_checker().count() as u64) < self.findings_max
     }
 
-    pub(super) fn give_up(&mut self, text: String) {
+    pub(super) fn mark_undecided(&mut self, text: String) {
         self.unknown = true;
         self.undecided.push(text);
     }
@@ -100,10 +100,10 @@ impl Verdict {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}: {}", self.checker, self.key, self.text)?;
-        for line in self.lines.iter().take(LINES_TOLD_MAX) {
+        for line in self.lines.iter().take(PRINTED_LINES_MAX) {
             write!(f, "\n    {line}")?;
         }
-        let more = self.lines.len().saturating_sub(LINES_TOLD_MAX);
+        let more = self.lines.len().saturating_sub(PRINTED_LINES_MAX);
         if more > 0 { write!(f, "\n    and {more} more") } else { Ok(()) }
     }
 }

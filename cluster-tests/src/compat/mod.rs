@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use self::script::{Flavour, Target};
 use crate::harness::failure::Outcome;
 use crate::harness::figures;
-use crate::harness::process::suite;
+use crate::harness::process::exec_suite;
 
 /// The suites.
 #[derive(Debug, clap::Subcommand)]
@@ -48,7 +48,7 @@ impl Compat {
     pub async fn run(&self) -> Outcome<ExitCode> {
         let (address, redis, files) = match self {
             Self::Script { address, redis, files } => (address, *redis, files),
-            Self::Other(words) => return suite("compat", words),
+            Self::Other(words) => return exec_suite("compat", words),
         };
         let flavour = if redis { Flavour::Redis } else { Flavour::Quorate };
         let (target, mut failed) = (Target { flavour, nodes: address.clone(), first: 0 }, 0);
@@ -58,6 +58,6 @@ impl Compat {
             let passed = steps.map(|count| figures::note(format!("{name}: {count} steps passed")));
             failed += figures::failed(&name, passed);
         }
-        Ok(figures::exit(failed))
+        Ok(figures::exit_code(failed))
     }
 }

@@ -39,8 +39,8 @@ impl Load {
         let [verb @ ("write" | "read"), calls, callers, version] = words[..] else { return None };
         let callers = callers.parse().ok().filter(|count| (1..=CALLERS_MAX).contains(count))?;
         let version: u32 = version.parse().ok()?;
-        let row = |place: usize| {
-            let number = place * STRIDE % KEYS;
+        let row = |index: usize| {
+            let number = index * STRIDE % KEYS;
             (format!("key:{number:012}"), format!("{number:050}{version:050}").into_bytes())
         };
         Some(Self {
@@ -54,7 +54,7 @@ impl Load {
 }
 
 /// Makes one call after the other until none is left. Gives the number of reads that found another value.
-async fn call(store: impl Store, load: Arc<Load>) -> Result<usize, String> {
+async fn run_caller(store: impl Store, load: Arc<Load>) -> Result<usize, String> {
     let mut wrong = 0;
     loop {
         let number = load.next.fetch_add(1, Ordering::Relaxed);
@@ -77,16 +77,16 @@ async fn call(store: impl Store, load: Arc<Load>) -> Result<usize, String> {
 pub(super) async fn run(store: &impl Store, line: &str) -> Result<String, String> {
     let refused = || format!("'{line}' is not 'write|read CALLS CALLERS VERSION'");
     let load = Arc::new(Load::parse(line).ok_or_else(refused)?);
-    let begun = Instant::now();
+    let start = Instant::now();
     let mut callers = JoinSet::new();
     for _ in 0..load.callers {
-        callers.spawn(call(store.clone(), Arc::clone(&load)));
+        callers.spawn(run_caller(store.clone(), Arc::clone(&load)));
     }
     let mut wrong = 0;
     while let Some(ended) = callers.join_next().await {
         wrong += ended.map_err(|error| error.to_string())??;
     }
-    let seconds = begun.elapsed().as_secs_f64();
+    let seconds = start.elapsed().as_secs_f64();
     Ok(format!(r#"{{"seconds": {seconds}, "wrong": {wrong}}}"#))
 }
 

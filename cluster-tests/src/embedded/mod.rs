@@ -51,14 +51,14 @@ pub struct Line {
 
 type Settings = File<resp::Config, http::Config>;
 
-fn told(error: impl std::fmt::Display) -> Failure {
+fn to_failure(error: impl std::fmt::Display) -> Failure {
     Failure::new(error.to_string())
 }
 
 fn settings(line: &Line) -> Outcome<Settings> {
     let text = line.config.as_ref().map(std::fs::read_to_string).transpose()?.unwrap_or_default();
-    let mut settings = Settings::read(&text).map_err(told)?;
-    settings.node.name = Some(line.name.parse().map_err(told)?);
+    let mut settings = Settings::read(&text).map_err(to_failure)?;
+    settings.node.name = Some(line.name.parse().map_err(to_failure)?);
     settings.node.listen = line.listen;
     settings.node.seeds = line.seed.iter().map(ToString::to_string).collect();
     settings.node.data_dir.clone_from(&line.data_dir);
@@ -66,7 +66,7 @@ fn settings(line: &Line) -> Outcome<Settings> {
     settings.cluster.bootstrap_expect =
         line.bootstrap_expect.unwrap_or(settings.cluster.bootstrap_expect);
     (settings.http.enabled, settings.http.listen) = (true, line.http);
-    settings.check().map_err(told)?;
+    settings.check().map_err(to_failure)?;
     Ok(settings)
 }
 
@@ -78,16 +78,16 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let mut terminate = crate::harness::process::terminations()?;
     let (config, _, http) = settings(line)?.split();
     let node = tokio::select! {
-        started = Box::pin(Node::start(config)) => started.map_err(told)?,
+        started = Box::pin(Node::start(config)) => started.map_err(to_failure)?,
         _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
     };
-    let http = http::Server::bind(&node, &http).await.map_err(told)?;
+    let http = http::Server::bind(&node, &http).await.map_err(to_failure)?;
     let listener = TcpListener::bind(line.resp).await?;
     let (id, cluster) = (node.id(), node.address());
-    let (resp, shown) = (listener.local_addr()?, http.address());
-    println!("ready node={id} cluster={cluster} resp={resp} http={shown}");
+    let (resp, http_address) = (listener.local_addr()?, http.address());
+    println!("ready node={id} cluster={cluster} resp={resp} http={http_address}");
     let watched = node.clone();
-    let printing = tokio::spawn(async move {
+    let printer = tokio::spawn(async move {
         watched.ready().await;
         let mut events = watched.events();
         while let Some(event) = events.next().await {
@@ -97,10 +97,10 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     tokio::select! {
         never = port::serve(&node, &listener) => never?,
         ended = calls::serve(&node), if line.load => ended?,
-        why = node.stopped() => return Err(Failure::new(why)),
+        reason = node.stopped() => return Err(Failure::new(reason)),
         _ = terminate.recv() => {}
     }
-    printing.abort();
+    printer.abort();
     node.hand_over().await;
     drop(listener);
     node.leave().await;

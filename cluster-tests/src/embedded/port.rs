@@ -26,13 +26,13 @@ pub(super) async fn serve(node: &Node, listener: &TcpListener) -> Outcome {
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
-        let guest = Guest::new(node, stream);
+        let connection = Connection::new(node, stream);
         // Whatever ends a connection, its client sees it.
-        drop(tokio::spawn(async move { drop(guest.converse().await) }));
+        drop(tokio::spawn(async move { drop(connection.run().await) }));
     }
 }
 
-struct Guest {
+struct Connection {
     node: Node,
     stream: TcpStream,
     is_bound: bool,
@@ -40,30 +40,30 @@ struct Guest {
     fanout: Program,
 }
 
-enum Came {
+enum Input {
     Bytes(usize),
     Delivery(Delivery),
 }
 
-impl Guest {
+impl Connection {
     fn new(node: &Node, stream: TcpStream) -> Self {
         let (node, fanout) = (node.clone(), Program::new(node));
         Self { node, stream, is_bound: false, subscriber: None, fanout }
     }
 
-    async fn converse(mut self) -> Outcome {
+    async fn run(mut self) -> Outcome {
         let mut decoder = Decoder::new(Limits::default());
         decoder.set_authenticated(true);
         let (mut unread, mut out) = (BytesMut::new(), BytesMut::new());
         loop {
             let decoded = decoder.decode(&mut unread).map_err(|e| Failure::new(e.to_string()))?;
             if let Some(words) = decoded {
-                self.answer(&words, &mut out).await;
+                self.handle(&words, &mut out).await;
             } else {
                 match self.next(&mut unread).await? {
-                    Came::Bytes(0) => return Ok(()),
-                    Came::Bytes(_) => continue,
-                    Came::Delivery(delivery) => write_delivery(&delivery, &mut out),
+                    Input::Bytes(0) => return Ok(()),
+                    Input::Bytes(_) => continue,
+                    Input::Delivery(delivery) => write_delivery(&delivery, &mut out),
                 }
             }
             self.stream.write_all(&out).await?;
@@ -71,82 +71,89 @@ impl Guest {
         }
     }
 
-    async fn next(&mut self, unread: &mut BytesMut) -> Outcome<Came> {
+    async fn next(&mut self, unread: &mut BytesMut) -> Outcome<Input> {
         let Some(subscriber) = &self.subscriber else {
-            return Ok(Came::Bytes(self.stream.read_buf(unread).await?));
+            return Ok(Input::Bytes(self.stream.read_buf(unread).await?));
         };
         tokio::select! {
-            read = self.stream.read_buf(unread) => Ok(Came::Bytes(read?)),
-            heard = subscriber.receive() => {
-                heard.map(Came::Delivery).map_err(|error| Failure::new(error.to_string()))
+            read = self.stream.read_buf(unread) => Ok(Input::Bytes(read?)),
+            delivery = subscriber.receive() => {
+                delivery.map(Input::Delivery).map_err(|error| Failure::new(error.to_string()))
             }
         }
     }
 
-    async fn answer(&mut self, words: &[Bytes], out: &mut BytesMut) {
+    async fn handle(&mut self, words: &[Bytes], out: &mut BytesMut) {
         let name = words.first().map(|word| word.to_ascii_uppercase()).unwrap_or_default();
         if let (b"UNSUBSCRIBE", [channel]) = (&name[..], words.get(1..).unwrap_or_default()) {
             return self.unsubscribe(channel, out);
         }
-        let mut to = Encoder::new(out, Version::Resp3);
+        let mut encoder = Encoder::new(out, Version::Resp3);
         match (&name[..], words.get(1..).unwrap_or_default()) {
-            (b"HELLO", _) => to.bulk(GREETING.as_bytes()),
-            (b"AUTH" | b"QUORATE.SUBSCRIBER", _) => to.ok(),
+            (b"HELLO", _) => encoder.bulk(GREETING.as_bytes()),
+            (b"AUTH" | b"QUORATE.SUBSCRIBER", _) => encoder.ok(),
             (b"INFO", _) => {
                 let micros = Clock::system().now().as_millis() * 1_000;
-                to.bulk(format!("server_time_usec:{micros}\r\n").as_bytes());
+                encoder.bulk(format!("server_time_usec:{micros}\r\n").as_bytes());
             }
             (b"QUORATE.BIND", _) => {
                 self.is_bound = true;
-                to.ok();
+                encoder.ok();
             }
             (b"PUBLISH", [channel, payload]) => {
                 match self.node.publish(Kind::Channel, channel, payload.clone()) {
-                    Ok(count) => to.integer(i64::try_from(count.await).unwrap_or(i64::MAX)),
-                    Err(error) => to.error(&format!("CLUSTERDOWN {error}")),
+                    Ok(count) => encoder.integer(i64::try_from(count.await).unwrap_or(i64::MAX)),
+                    Err(error) => encoder.error(&format!("CLUSTERDOWN {error}")),
                 }
             }
-            (b"SUBSCRIBE", [channel]) => self.subscribe(channel, &mut to).await,
-            (b"FANOUT", [order]) => {
-                answer(self.fanout.follow(&String::from_utf8_lossy(order)).await, &mut to);
+            (b"SUBSCRIBE", [channel]) => self.subscribe(channel, &mut encoder).await,
+            (b"FANOUT", [line]) => {
+                write_outcome(
+                    self.fanout.execute(&String::from_utf8_lossy(line)).await,
+                    &mut encoder,
+                );
             }
-            (b"RESPOND", words) => answer(peer::start(&self.node, words).await, &mut to),
-            (b"CAS", [key, from, value]) => match self.swap(key, from, value).await {
-                Ok(reply) => write(&reply, &mut to),
-                Err(text) => to.error(&text),
+            (b"RESPOND", words) => {
+                write_outcome(peer::start(&self.node, words).await, &mut encoder)
+            }
+            (b"CAS", [key, from, value]) => match self.compare_and_set(key, from, value).await {
+                Ok(reply) => write(&reply, &mut encoder),
+                Err(text) => encoder.error(&text),
             },
             _ => match self.execute(words).await {
-                Ok(reply) => write(&reply, &mut to),
-                Err(text) => to.error(&text),
+                Ok(reply) => write(&reply, &mut encoder),
+                Err(text) => encoder.error(&text),
             },
         }
     }
 
-    async fn subscribe(&mut self, channel: &Bytes, to: &mut Encoder<'_>) {
+    async fn subscribe(&mut self, channel: &Bytes, encoder: &mut Encoder<'_>) {
         let subscriber = self.subscriber.get_or_insert_with(|| self.node.subscriber());
         match subscriber.subscribe_with(Kind::Channel, channel, Policy::DropOldest) {
             Ok(subscription) => {
                 if subscription.in_effect().await {
-                    confirm("subscribe", channel, to);
+                    confirm("subscribe", channel, encoder);
                 } else {
-                    to.error("CLUSTERDOWN this node has stopped");
+                    encoder.error("CLUSTERDOWN this node has stopped");
                 }
             }
-            Err(error) => to.error(&format!("CLUSTERDOWN {error}")),
+            Err(error) => encoder.error(&format!("CLUSTERDOWN {error}")),
         }
     }
 
     /// Ends a subscription. What waits of it is told before the confirmation.
     fn unsubscribe(&self, channel: &Bytes, out: &mut BytesMut) {
-        let own = self.subscriber.as_ref();
-        let Some(own) = own.filter(|own| own.unsubscribe(Kind::Channel, channel)) else {
+        let subscriber = self.subscriber.as_ref();
+        let Some(subscriber) =
+            subscriber.filter(|subscriber| subscriber.unsubscribe(Kind::Channel, channel))
+        else {
             return Encoder::new(out, Version::Resp3).error("ERR not subscribed");
         };
-        let mut waiting = own.meter().read().queued;
-        while waiting > 0
-            && let Ok(Some(delivery)) = own.try_receive()
+        let mut queued = subscriber.meter().read().queued;
+        while queued > 0
+            && let Ok(Some(delivery)) = subscriber.try_receive()
         {
-            waiting -= u64::from(matches!(delivery, Delivery::Message(_)));
+            queued -= u64::from(matches!(delivery, Delivery::Message(_)));
             write_delivery(&delivery, out);
         }
         confirm("unsubscribe", channel, &mut Encoder::new(out, Version::Resp3));
@@ -167,17 +174,22 @@ impl Guest {
     }
 
     /// Sets `key` to `value` if it holds `from`; an empty `from` stands for a key that is not there.
-    async fn swap(&self, key: &Bytes, from: &Bytes, value: &Bytes) -> Result<Reply, String> {
+    async fn compare_and_set(
+        &self,
+        key: &Bytes,
+        from: &Bytes,
+        value: &Bytes,
+    ) -> Result<Reply, String> {
         // What fails before the transaction is sent surely had no effect, whatever the error says.
-        let early = |text: String| format!("TRYAGAIN before the transaction: {text}");
-        let revision = self.node.revision().await.map_err(|error| early(error.to_string()))?;
-        let held = self.execute(&["GET".into(), key.clone()]).await.map_err(early)?;
-        let is_held = match &held {
+        let retryable = |text: String| format!("TRYAGAIN before the transaction: {text}");
+        let revision = self.node.revision().await.map_err(|error| retryable(error.to_string()))?;
+        let current = self.execute(&["GET".into(), key.clone()]).await.map_err(retryable)?;
+        let is_match = match &current {
             Reply::Nil => from.is_empty(),
             Reply::Bulk(bytes) => bytes == from,
             other => return Err(format!("ERR read {other:?}")),
         };
-        if !is_held {
+        if !is_match {
             return Ok(Reply::Integer(0));
         }
         let watched = vec![Watched { database: 0, key: key.clone(), revision }];
@@ -191,10 +203,10 @@ impl Guest {
     }
 }
 
-fn answer(outcome: Outcome<String>, to: &mut Encoder<'_>) {
+fn write_outcome(outcome: Outcome<String>, encoder: &mut Encoder<'_>) {
     match outcome {
-        Ok(text) => to.bulk(text.as_bytes()),
-        Err(failure) => to.error(&format!("ERR {failure}")),
+        Ok(text) => encoder.bulk(text.as_bytes()),
+        Err(failure) => encoder.error(&format!("ERR {failure}")),
     }
 }
 
@@ -203,21 +215,21 @@ fn operation(words: &[Bytes]) -> Result<Operation, String> {
     Ok(Operation::new(0, command))
 }
 
-fn confirm(what: &str, channel: &Bytes, to: &mut Encoder<'_>) {
-    to.push(3);
-    to.bulk(what.as_bytes());
-    to.bulk(channel);
-    to.integer(1);
+fn confirm(kind: &str, channel: &Bytes, encoder: &mut Encoder<'_>) {
+    encoder.push(3);
+    encoder.bulk(kind.as_bytes());
+    encoder.bulk(channel);
+    encoder.integer(1);
 }
 
 fn write_delivery(delivery: &Delivery, out: &mut BytesMut) {
-    let mut to = Encoder::new(out, Version::Resp3);
+    let mut encoder = Encoder::new(out, Version::Resp3);
     match delivery {
         Delivery::Message(message) => {
-            to.push(3);
-            to.bulk(b"message");
-            to.bulk(&message.channel);
-            to.bulk(&message.payload);
+            encoder.push(3);
+            encoder.bulk(b"message");
+            encoder.bulk(&message.channel);
+            encoder.bulk(&message.payload);
         }
         Delivery::Lost(lost) => {
             let (cause, publisher): (&[u8], _) = match lost.cause {
@@ -226,43 +238,43 @@ fn write_delivery(delivery: &Delivery, out: &mut BytesMut) {
                 Cause::Links => (b"link", None),
                 Cause::Keyspace => (b"keyspace", None),
             };
-            to.push(4);
-            to.bulk(b"quorate.lost");
-            to.bulk(cause);
+            encoder.push(4);
+            encoder.bulk(b"quorate.lost");
+            encoder.bulk(cause);
             match lost.count {
-                Some(count) => to.integer(i64::try_from(count).unwrap_or(i64::MAX)),
-                None => to.nil(),
+                Some(count) => encoder.integer(i64::try_from(count).unwrap_or(i64::MAX)),
+                None => encoder.nil(),
             }
             match publisher {
-                Some(publisher) => to.bulk(publisher.as_bytes()),
-                None => to.nil(),
+                Some(publisher) => encoder.bulk(publisher.as_bytes()),
+                None => encoder.nil(),
             }
         }
     }
 }
 
-fn write(reply: &Reply, to: &mut Encoder<'_>) {
+fn write(reply: &Reply, encoder: &mut Encoder<'_>) {
     match reply {
-        Reply::Ok => to.ok(),
-        Reply::Status(text) => to.status(text),
-        Reply::Nil | Reply::NilArray => to.nil(),
-        Reply::Integer(number) => to.integer(*number),
-        Reply::Bulk(bytes) => to.bulk(bytes),
-        Reply::Double(number) => to.double(*number),
-        Reply::Coordinate(degrees) => to.coordinate(*degrees),
-        Reply::Text(text) => to.status(text),
-        Reply::Boolean(value) => to.boolean(*value),
-        Reply::Published(_, reply) => write(reply, to),
-        Reply::Error(error) => to.error(&error.to_string()),
-        Reply::Blocked(_) => to.error("ERR this command cannot wait here"),
+        Reply::Ok => encoder.ok(),
+        Reply::Status(text) => encoder.status(text),
+        Reply::Nil | Reply::NilArray => encoder.nil(),
+        Reply::Integer(number) => encoder.integer(*number),
+        Reply::Bulk(bytes) => encoder.bulk(bytes),
+        Reply::Double(number) => encoder.double(*number),
+        Reply::Coordinate(degrees) => encoder.coordinate(*degrees),
+        Reply::Text(text) => encoder.status(text),
+        Reply::Boolean(value) => encoder.boolean(*value),
+        Reply::Published(_, reply) => write(reply, encoder),
+        Reply::Error(error) => encoder.error(&error.to_string()),
+        Reply::Blocked(_) => encoder.error("ERR this command cannot wait here"),
         Reply::Array(items)
         | Reply::Set(items)
         | Reply::Map(items)
         | Reply::Pairs(items)
         | Reply::Keyed(items) => {
             // Flat: who reads it knows what is paired.
-            to.array(items.len());
-            items.iter().for_each(|item| write(item, to));
+            encoder.array(items.len());
+            items.iter().for_each(|item| write(item, encoder));
         }
     }
 }
@@ -273,25 +285,25 @@ mod tests {
     use crate::compat::driver;
 
     #[tokio::test]
-    async fn an_unsubscription_is_confirmed_behind_the_messages_that_came_before_it() {
-        let nodes = driver::nodes(1).await.expect("a node");
+    async fn unsubscribe_is_confirmed_after_queued_messages() {
+        let nodes = driver::start_nodes(1).await.expect("a node");
         let node = nodes[0].clone();
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a port");
         let address = listener.local_addr().expect("an address");
         let stream = TcpStream::connect(address).await.expect("a connection");
-        let mut guest = Guest::new(&node, stream);
+        let mut connection = Connection::new(&node, stream);
         let request = |word: &'static str| [Bytes::from(word), Bytes::from("c")];
         let mut out = BytesMut::new();
-        guest.answer(&request("SUBSCRIBE"), &mut out).await;
+        connection.handle(&request("SUBSCRIBE"), &mut out).await;
         out.clear();
         for payload in ["one", "two"] {
             drop(node.publish(Kind::Channel, b"c", payload.into()).expect("published"));
         }
-        guest.answer(&request("UNSUBSCRIBE"), &mut out).await;
+        connection.handle(&request("UNSUBSCRIBE"), &mut out).await;
         let text = String::from_utf8_lossy(&out).into_owned();
         let at = |word: &str| text.find(word).expect(&text);
         assert!(at("one") < at("two") && at("two") < at("unsubscribe"), "{text}");
-        let subscriber = guest.subscriber.expect("a subscriber");
+        let subscriber = connection.subscriber.expect("a subscriber");
         assert!(subscriber.try_receive().is_ok_and(|next| next.is_none()), "nothing comes after");
         node.leave().await;
     }

@@ -57,7 +57,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::connect`].
-    pub async fn connect_narrow(address: SocketAddr, receive_buffer: u32) -> Outcome<Self> {
+    pub async fn connect_with_buffer(address: SocketAddr, receive_buffer: u32) -> Outcome<Self> {
         let socket = match address {
             SocketAddr::V4(_) => TcpSocket::new_v4()?,
             SocketAddr::V6(_) => TcpSocket::new_v6()?,
@@ -123,8 +123,8 @@ impl Client {
     ///
     /// # Errors
     /// When what arrives is not RESP.
-    pub async fn next(&mut self, patience: Duration) -> Outcome<Arrival> {
-        let deadline = Instant::now() + patience;
+    pub async fn next(&mut self, timeout: Duration) -> Outcome<Arrival> {
+        let deadline = Instant::now() + timeout;
         loop {
             if let Some((reply, length)) =
                 decode(self.unread.get(self.start..).unwrap_or_default())?

@@ -12,10 +12,10 @@ use tempfile::TempDir;
 use crate::harness::failure::{Failure, Outcome};
 
 /// The size of a small disk, as `mount` reads it.
-pub const SMALL: &str = "6m";
+pub const SMALL_SIZE: &str = "6m";
 
 /// Cuts a mounted file system off without writing its journal: `FS_IOC_SHUTDOWN` with `NOLOGFLUSH`.
-const CUT: &str = "import fcntl, os, struct, sys\n\
+const POWER_CUT_SCRIPT: &str = "import fcntl, os, struct, sys\n\
 for folder in sys.argv[1:]:\n  fcntl.ioctl(os.open(folder, os.O_RDONLY), 0x8004587D, struct.pack('I', 2))";
 /// The file that takes all space.
 const FILLER: &str = "filler";
@@ -29,15 +29,15 @@ fn run(program: &str, arguments: &[&str]) -> Outcome {
     Err(Failure::new(format!("{program} {}: {}", arguments.join(" "), error.trim())))
 }
 
-fn text(path: &Path) -> Outcome<&str> {
+fn path_str(path: &Path) -> Outcome<&str> {
     path.to_str().ok_or_else(|| Failure::new(format!("{} is no text", path.display())))
 }
 
 /// A small disk in memory.
 #[derive(Debug)]
-pub struct Small(TempDir);
+pub struct Tmpfs(TempDir);
 
-impl Small {
+impl Tmpfs {
     /// Mounts one of `size`.
     ///
     /// # Errors
@@ -45,7 +45,7 @@ impl Small {
     pub fn mount(size: &str) -> Outcome<Self> {
         let folder = tempfile::tempdir()?;
         let options = format!("size={size}");
-        run("mount", &["-t", "tmpfs", "-o", &options, "tmpfs", text(folder.path())?])?;
+        run("mount", &["-t", "tmpfs", "-o", &options, "tmpfs", path_str(folder.path())?])?;
         Ok(Self(folder))
     }
 
@@ -56,7 +56,7 @@ impl Small {
     }
 }
 
-impl Drop for Small {
+impl Drop for Tmpfs {
     fn drop(&mut self) {
         // A process that is not yet gone may hold it; lazily, it goes with that process.
         drop(Command::new("umount").arg("-l").arg(self.0.path()).output());
@@ -68,7 +68,7 @@ impl Drop for Small {
 pub struct Image {
     file: PathBuf,
     folder: PathBuf,
-    _both: TempDir,
+    _temp_dir: TempDir,
 }
 
 impl Image {
@@ -76,15 +76,15 @@ impl Image {
     ///
     /// # Errors
     /// When the system refuses, or `mkfs.ext4` is not there.
-    pub async fn make(bytes: u64) -> Outcome<Self> {
-        let both = tempfile::tempdir()?;
-        let (file, folder) = (both.path().join("image"), both.path().join("mounted"));
+    pub async fn create(bytes: u64) -> Outcome<Self> {
+        let temp_dir = tempfile::tempdir()?;
+        let (file, folder) = (temp_dir.path().join("image"), temp_dir.path().join("mounted"));
         std::fs::create_dir(&folder)?;
         std::fs::File::create(&file)?.set_len(bytes)?;
-        let image = Self { file, folder, _both: both };
-        let made = text(&image.file)?.to_owned();
+        let image = Self { file, folder, _temp_dir: temp_dir };
+        let path = path_str(&image.file)?.to_owned();
         let mkfs =
-            tokio::task::spawn_blocking(move || run("mkfs.ext4", &["-q", "-F", "-m", "0", &made]));
+            tokio::task::spawn_blocking(move || run("mkfs.ext4", &["-q", "-F", "-m", "0", &path]));
         mkfs.await.map_err(|error| Failure::new(error.to_string()))??;
         image.mount()?;
         Ok(image)
@@ -97,25 +97,25 @@ impl Image {
     }
 
     fn mount(&self) -> Outcome {
-        run("mount", &["-o", "loop", text(&self.file)?, text(&self.folder)?])
+        run("mount", &["-o", "loop", path_str(&self.file)?, path_str(&self.folder)?])
     }
 
     /// Cuts the power: from now on every call fails, and what was not synced is lost.
     ///
     /// # Errors
     /// When the system refuses.
-    pub fn cut(&self) -> Outcome {
-        cut(&[self])
+    pub fn cut_power(&self) -> Outcome {
+        cut_power(&[self])
     }
 
     /// Unmounts and mounts it, as a start of the machine does.
     ///
     /// # Errors
     /// While a process still uses it.
-    pub fn mount_again(&self) -> Outcome {
+    pub fn remount(&self) -> Outcome {
         // It stays unmounted after a first try that could not mount it.
         drop(Command::new("umount").arg(&self.folder).output());
-        if std::fs::read_to_string("/proc/mounts")?.contains(text(&self.folder)?) {
+        if std::fs::read_to_string("/proc/mounts")?.contains(path_str(&self.folder)?) {
             return Err(Failure::new("it is still in use"));
         }
         self.mount()
@@ -132,10 +132,10 @@ impl Drop for Image {
 ///
 /// # Errors
 /// When the system refuses.
-pub fn cut(images: &[&Image]) -> Outcome {
-    let mut arguments = vec!["-c", CUT];
+pub fn cut_power(images: &[&Image]) -> Outcome {
+    let mut arguments = vec!["-c", POWER_CUT_SCRIPT];
     for image in images {
-        arguments.push(text(&image.folder)?);
+        arguments.push(path_str(&image.folder)?);
     }
     run("python3", &arguments)
 }
@@ -150,17 +150,17 @@ pub fn fill(folder: &Path) -> Outcome {
     let df = String::from_utf8_lossy(&df.stdout).into_owned();
     if let Some(left) = df.lines().last().map(str::trim) {
         // What it cannot take whole the pieces below take.
-        drop(run("fallocate", &["-l", left, text(&filler)?]));
+        drop(run("fallocate", &["-l", left, path_str(&filler)?]));
     }
     let mut filler = std::fs::File::options().append(true).create(true).open(filler)?;
     // In smaller and smaller pieces, since the last whole one may leave some space.
     for piece in [1 << 20, 64 << 10, 4 << 10, 512] {
         while filler.write_all(&vec![b'f'; piece]).and_then(|()| filler.sync_data()).is_ok() {}
     }
-    let more = folder.join("more");
-    let took = std::fs::write(&more, [b'm'; 8192]);
-    drop(std::fs::remove_file(more));
-    match took {
+    let probe = folder.join("more");
+    let result = std::fs::write(&probe, [b'm'; 8192]);
+    drop(std::fs::remove_file(probe));
+    match result {
         Ok(()) => {
             Err(Failure::new(format!("{} has space although it was filled", folder.display())))
         }

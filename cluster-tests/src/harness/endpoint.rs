@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::harness::chance::Chance;
 use crate::harness::client::{Arrival, Client, encode};
 use crate::harness::errors;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
+use crate::harness::rng::Rng;
 
 /// How long a client waits for one reply: longer than a node waits for an outcome, so that the node tells it first.
 pub const WRITE_DEADLINE: Duration = Duration::from_secs(15);
@@ -51,20 +51,16 @@ impl Endpoint {
             }
             Ok(client)
         };
-        let late = |_| Failure::new(format!("n{} lets nobody in", self.slot));
-        timeout(CONNECT_DEADLINE, opening).await.map_err(late)?
+        let timed_out = |_| Failure::new(format!("n{} lets nobody in", self.slot));
+        timeout(CONNECT_DEADLINE, opening).await.map_err(timed_out)?
     }
 }
 
 /// Draws one of `endpoints`, not that of `slot` if there is another.
-pub fn another(
-    endpoints: &[Endpoint],
-    slot: Option<usize>,
-    chance: &mut Chance,
-) -> Option<Endpoint> {
+pub fn pick_other(endpoints: &[Endpoint], slot: Option<usize>, rng: &mut Rng) -> Option<Endpoint> {
     let others: Vec<&Endpoint> =
         endpoints.iter().filter(|endpoint| Some(endpoint.slot) != slot).collect();
-    chance.pick(&others).or_else(|| endpoints.first()).cloned()
+    rng.pick(&others).or_else(|| endpoints.first()).cloned()
 }
 
 /// What is known of a write.
@@ -77,13 +73,13 @@ pub enum Effect {
     /// The node says that it may have, or says nothing in time.
     Unknown(String),
     /// The connection ended without a reply.
-    Cut,
+    Closed,
 }
 
 impl Effect {
     /// Judges a reply.
     #[must_use]
-    pub fn of(reply: Reply) -> Self {
+    pub fn from_reply(reply: Reply) -> Self {
         match reply.error_text() {
             None => Self::Done(reply),
             Some(text) if errors::effect(&text) == errors::Effect::None => Self::Refused(text),
@@ -98,8 +94,8 @@ pub async fn attempt(client: &mut Client, arguments: &[&[u8]]) -> Effect {
         return Effect::Unknown(failure.to_string());
     }
     match client.next(WRITE_DEADLINE).await {
-        Ok(Arrival::Reply(reply)) => Effect::of(reply),
-        Ok(Arrival::Closed) => Effect::Cut,
+        Ok(Arrival::Reply(reply)) => Effect::from_reply(reply),
+        Ok(Arrival::Closed) => Effect::Closed,
         Ok(Arrival::Nothing) => Effect::Unknown(format!("no reply within {WRITE_DEADLINE:?}")),
         Err(failure) => Effect::Unknown(failure.to_string()),
     }
@@ -123,9 +119,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn effects_are_judged_by_what_the_reply_promises() {
-        let error = |text: &str| Effect::of(Reply::Error(text.as_bytes().to_vec()));
-        assert_eq!(Effect::of(Reply::Integer(1)), Effect::Done(Reply::Integer(1)));
+    fn replies_are_classified_by_their_guarantee() {
+        let error = |text: &str| Effect::from_reply(Reply::Error(text.as_bytes().to_vec()));
+        assert_eq!(Effect::from_reply(Reply::Integer(1)), Effect::Done(Reply::Integer(1)));
         assert!(matches!(error("TRYAGAIN later"), Effect::Refused(_)));
         assert!(matches!(error("CLUSTERDOWN this node has stopped"), Effect::Refused(_)));
         assert!(matches!(error("UNKNOWN"), Effect::Unknown(_)));
@@ -133,21 +129,21 @@ mod tests {
     }
 
     #[test]
-    fn another_endpoint_is_taken_while_there_is_one() {
+    fn another_endpoint_is_preferred() {
         let endpoint = |slot| {
             let address = SocketAddr::from(([127, 0, 0, 1], 1));
             Endpoint { slot, id: String::new(), resp: address, http: address, password: None }
         };
-        let mut chance = Chance::new(Some(1));
+        let mut rng = Rng::new(Some(1));
         let endpoints = [endpoint(1), endpoint(2)];
         assert_eq!(
-            another(&endpoints, Some(1), &mut chance).map(|endpoint| endpoint.slot),
+            pick_other(&endpoints, Some(1), &mut rng).map(|endpoint| endpoint.slot),
             Some(2)
         );
         assert_eq!(
-            another(&endpoints[..1], Some(1), &mut chance).map(|endpoint| endpoint.slot),
+            pick_other(&endpoints[..1], Some(1), &mut rng).map(|endpoint| endpoint.slot),
             Some(1)
         );
-        assert_eq!(another(&[], None, &mut chance), None);
+        assert_eq!(pick_other(&[], None, &mut rng), None);
     }
 }

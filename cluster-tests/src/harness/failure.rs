@@ -18,8 +18,8 @@ impl Failure {
 
     /// Says where or during what the failure happened.
     #[must_use]
-    pub fn during(self, place: impl fmt::Display) -> Self {
-        Self(format!("{place}: {}", self.0))
+    pub fn during(self, context: impl fmt::Display) -> Self {
+        Self(format!("{context}: {}", self.0))
     }
 }
 

@@ -28,9 +28,9 @@ pub async fn rounds<T: fmt::Display>(
     let mut rounds = Rounds { passed: Vec::new(), failed: 0 };
     for number in 1..=count {
         match round(number).await {
-            Ok(shown) => {
-                println!("{name}, round {number}: {shown}");
-                rounds.passed.push(shown);
+            Ok(result) => {
+                println!("{name}, round {number}: {result}");
+                rounds.passed.push(result);
             }
             Err(failure) => {
                 rounds.failed += 1;
@@ -64,7 +64,7 @@ pub fn figure(line: impl fmt::Display) {
 }
 
 /// Prints what this machine or this run leaves out, and why.
-pub fn left_out(line: impl fmt::Display) {
+pub fn skipped(line: impl fmt::Display) {
     println!("left out: {line}");
 }
 
@@ -86,7 +86,7 @@ pub fn failed(name: &str, outcome: Outcome) -> usize {
 
 /// Gives the exit code for a number of failures.
 #[must_use]
-pub fn exit(failures: usize) -> ExitCode {
+pub fn exit_code(failures: usize) -> ExitCode {
     if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -100,8 +100,8 @@ pub fn quantile(times: &[Duration], share: f64) -> Option<Duration> {
         clippy::cast_precision_loss,
         reason = "a place in a list of some thousands"
     )]
-    let place = (times.len() as f64 * share) as usize;
-    times.get(place.min(times.len().checked_sub(1)?)).copied()
+    let index = (times.len() as f64 * share) as usize;
+    times.get(index.min(times.len().checked_sub(1)?)).copied()
 }
 
 /// Writes a duration in milliseconds, with a tenth where it counts.
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn short_times_are_told_with_a_tenth() {
+    fn short_times_have_one_decimal() {
         assert_eq!(text(Duration::from_micros(1_290)), "1.2 ms");
         assert_eq!(text(Duration::from_micros(250_900)), "250 ms");
     }
@@ -142,6 +142,6 @@ mod tests {
         })
         .await;
         assert_eq!((rounds.passed, rounds.failed), (vec![1, 3], 1));
-        assert_eq!(exit(1), ExitCode::FAILURE);
+        assert_eq!(exit_code(1), ExitCode::FAILURE);
     }
 }

@@ -14,15 +14,15 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::chance::Chance;
 use super::client::Client;
-use super::endpoint::{Effect, Endpoint, another, attempt, read_number};
+use super::endpoint::{Effect, Endpoint, attempt, pick_other, read_number};
 use super::failure::{Failure, Outcome, ensure};
 use super::process::wait_for;
 use super::reply::Reply;
+use super::rng::Rng;
 
 /// The pause before a client tries again, and between two turns of a roaming one, which keeps the log of a long run small.
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// How long nodes may take to accept writes again after a fault.
 const RECOVERY_DEADLINE: Duration = Duration::from_secs(30);
 
@@ -30,7 +30,7 @@ const RECOVERY_DEADLINE: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
     /// It connects to the same node again.
-    Staying,
+    Pinned,
     /// It moves to another node. Nodes only leave on purpose, so a command without a reply must have had no effect.
     Planned,
     /// It moves to another node, and now and then reads its numbers at a third.
@@ -51,14 +51,14 @@ pub struct Record {
     /// The first error reply, or the first command that was not answered in time.
     pub error: Option<String>,
     /// How often a connection ended or could not be made.
-    pub cuts: usize,
+    pub disconnects: usize,
     /// The keys that may be there or not.
     unknown: Vec<u64>,
     /// The keys that must not be there.
-    unread: Vec<u64>,
-    counted: u64,
+    refused: Vec<u64>,
+    acked_incrs: u64,
     /// How many increments may have happened or not.
-    uncounted: u64,
+    unknown_incrs: u64,
     register: u64,
     /// Writes to the register that may still take effect, even after a later one.
     register_unknown: Vec<u64>,
@@ -80,11 +80,11 @@ pub struct Writers {
 impl Writers {
     /// Starts `each` staying writers at each endpoint, numbered from `first_id`.
     #[must_use]
-    pub fn at(endpoints: &[Endpoint], each: usize, first_id: usize) -> Self {
+    pub fn at(endpoints: &[Endpoint], per_node: usize, first_id: usize) -> Self {
         let mut writers = Self::default();
-        for endpoint in endpoints.iter().cycle().take(each * endpoints.len()) {
+        for endpoint in endpoints.iter().cycle().take(per_node * endpoints.len()) {
             let (_, only) = watch::channel(vec![endpoint.clone()]);
-            writers.add(first_id + writers.tasks.len(), Style::Staying, only, Chance::new(None));
+            writers.add(first_id + writers.tasks.len(), Style::Pinned, only, Rng::new(None));
         }
         writers
     }
@@ -95,10 +95,10 @@ impl Writers {
         style: Style,
         count: usize,
         endpoints: &watch::Receiver<Vec<Endpoint>>,
-        chance: &mut Chance,
+        rng: &mut Rng,
     ) -> Self {
         let mut writers = Self::default();
-        (0..count).for_each(|id| writers.add(id, style, endpoints.clone(), chance.branch()));
+        (0..count).for_each(|id| writers.add(id, style, endpoints.clone(), rng.fork()));
         writers
     }
 
@@ -107,10 +107,9 @@ impl Writers {
         id: usize,
         style: Style,
         endpoints: watch::Receiver<Vec<Endpoint>>,
-        chance: Chance,
+        rng: Rng,
     ) {
-        let writer =
-            Writer { record: Record { id, ..Record::default() }, style, endpoints, chance };
+        let writer = Writer { record: Record { id, ..Record::default() }, style, endpoints, rng };
         self.tasks.spawn(writer.run(Arc::clone(&self.stop), Arc::clone(&self.served)));
     }
 
@@ -118,7 +117,7 @@ impl Writers {
     ///
     /// # Errors
     /// When one has not within 30 seconds.
-    pub async fn are_served(&self) -> Outcome {
+    pub async fn wait_until_served(&self) -> Outcome {
         wait_for("a first write of each client", RECOVERY_DEADLINE, || async {
             let served = self.served.load(Ordering::Relaxed);
             ensure(served == self.tasks.len(), || format!("{served} of {}", self.tasks.len()))
@@ -137,14 +136,14 @@ struct Writer {
     record: Record,
     style: Style,
     endpoints: watch::Receiver<Vec<Endpoint>>,
-    chance: Chance,
+    rng: Rng,
 }
 
 /// What became of one write.
-enum Written {
-    Yes(Reply),
-    No,
-    Perhaps,
+enum WriteResult {
+    Acked(Reply),
+    Refused,
+    Unknown,
 }
 
 impl Writer {
@@ -153,8 +152,8 @@ impl Writer {
         while !stop.load(Ordering::Relaxed) {
             if client.is_none() {
                 let Some((slot, opened)) = self.connect().await else {
-                    self.record.cuts += 1;
-                    sleep(PAUSE).await;
+                    self.record.disconnects += 1;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 };
                 (self.record.slot, client) = (slot, Some(opened));
@@ -170,7 +169,7 @@ impl Writer {
                 if number.is_multiple_of(10) {
                     self.read_elsewhere().await;
                 }
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
         self.record
@@ -178,61 +177,65 @@ impl Writer {
 
     /// Connects to another node than the last, if there is one.
     async fn connect(&mut self) -> Option<(usize, Client)> {
-        let endpoint = another(&self.endpoints.borrow(), Some(self.record.slot), &mut self.chance)?;
+        let endpoint = pick_other(&self.endpoints.borrow(), Some(self.record.slot), &mut self.rng)?;
         Some((endpoint.slot, endpoint.open().await.ok()?))
     }
 
     /// Sends one write. Closes the connection if its outcome is unknown.
-    async fn write(&mut self, client: &mut Option<Client>, line: &str) -> Written {
-        let Some(open) = client else { return Written::No };
+    async fn write(&mut self, client: &mut Option<Client>, line: &str) -> WriteResult {
+        let Some(connection) = client else { return WriteResult::Refused };
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        let (written, text) = match attempt(open, &words).await {
+        let (result, text) = match attempt(connection, &words).await {
             Effect::Done(reply) => {
                 self.record.times.push(Instant::now());
-                return Written::Yes(reply);
+                return WriteResult::Acked(reply);
             }
-            Effect::Cut => {
-                (*client, self.record.cuts) = (None, self.record.cuts + 1);
-                return if self.style == Style::Planned { Written::No } else { Written::Perhaps };
+            Effect::Closed => {
+                (*client, self.record.disconnects) = (None, self.record.disconnects + 1);
+                return if self.style == Style::Planned {
+                    WriteResult::Refused
+                } else {
+                    WriteResult::Unknown
+                };
             }
             Effect::Refused(text) => {
-                sleep(PAUSE / 2).await;
-                (Written::No, text)
+                sleep(RETRY_DELAY / 2).await;
+                (WriteResult::Refused, text)
             }
             Effect::Unknown(text) => {
                 *client = None;
-                (Written::Perhaps, text)
+                (WriteResult::Unknown, text)
             }
         };
         self.record.error.get_or_insert(format!("{line} at n{}: {text}", self.record.slot));
-        written
+        result
     }
 
     async fn write_key_and_counter(&mut self, client: &mut Option<Client>, number: u64) {
         let id = self.record.id;
         match self.write(client, &format!("SET w{id}:{number} {number}")).await {
-            Written::Yes(_) => self.record.acknowledged.push((number, Instant::now())),
-            Written::No => self.record.unread.push(number),
-            Written::Perhaps => self.record.unknown.push(number),
+            WriteResult::Acked(_) => self.record.acknowledged.push((number, Instant::now())),
+            WriteResult::Refused => self.record.refused.push(number),
+            WriteResult::Unknown => self.record.unknown.push(number),
         }
         match self.write(client, &format!("INCR c{id}")).await {
-            Written::Yes(reply) => {
-                self.record.counted += 1;
-                let checked = self.record.check_counter(number_in(&reply), 0);
-                self.record.note(checked);
+            WriteResult::Acked(reply) => {
+                self.record.acked_incrs += 1;
+                let result = self.record.check_counter(number_in(&reply), 0);
+                self.record.keep_first_error(result);
             }
-            Written::No => {}
-            Written::Perhaps => self.record.uncounted += 1,
+            WriteResult::Refused => {}
+            WriteResult::Unknown => self.record.unknown_incrs += 1,
         }
     }
 
     async fn write_register_and_shared(&mut self, client: &mut Option<Client>, number: u64) {
         match self.write(client, &format!("SET r{} {number}", self.record.id)).await {
-            Written::Yes(_) => self.record.register = number,
-            Written::No => {}
-            Written::Perhaps => self.record.register_unknown.push(number),
+            WriteResult::Acked(_) => self.record.register = number,
+            WriteResult::Refused => {}
+            WriteResult::Unknown => self.record.register_unknown.push(number),
         }
-        if let Written::Yes(reply) = self.write(client, "INCR shared").await {
+        if let WriteResult::Acked(reply) = self.write(client, "INCR shared").await {
             self.record.shared.push(number_in(&reply));
         }
     }
@@ -241,8 +244,10 @@ impl Writer {
     async fn read_elsewhere(&mut self) {
         let Some((slot, mut client)) = self.connect().await else { return };
         if let Ok(numbers) = self.record.read_numbers(&mut client).await {
-            let checked = self.record.check_numbers(numbers, 0);
-            self.record.note(checked.map_err(|failure| failure.during(format!("read at n{slot}"))));
+            let result = self.record.check_numbers(numbers, 0);
+            self.record.keep_first_error(
+                result.map_err(|failure| failure.during(format!("read at n{slot}"))),
+            );
         }
     }
 }
@@ -252,16 +257,17 @@ fn number_in(reply: &Reply) -> u64 {
 }
 
 impl Record {
-    fn note(&mut self, checked: Outcome) {
-        if let Err(failure) = checked {
+    fn keep_first_error(&mut self, result: Outcome) {
+        if let Err(failure) = result {
             self.contradiction.get_or_insert(failure.to_string());
         }
     }
 
-    fn check_counter(&self, found: u64, missing: u64) -> Outcome {
-        let (low, high) = (self.counted.saturating_sub(missing), self.counted + self.uncounted);
-        let text = || format!("c{} is {found}, but {low} to {high} increments happened", self.id);
-        ensure((low..=high).contains(&found), text)
+    fn check_counter(&self, actual: u64, missing: u64) -> Outcome {
+        let (low, high) =
+            (self.acked_incrs.saturating_sub(missing), self.acked_incrs + self.unknown_incrs);
+        let text = || format!("c{} is {actual}, but {low} to {high} increments happened", self.id);
+        ensure((low..=high).contains(&actual), text)
     }
 
     fn check_numbers(&self, [counter, register]: [u64; 2], missing: u64) -> Outcome {
@@ -280,7 +286,7 @@ impl Record {
     ///
     /// # Errors
     /// When one is out of bounds.
-    pub async fn count(&self, client: &mut Client, missing: usize) -> Outcome {
+    pub async fn verify_numbers(&self, client: &mut Client, missing: usize) -> Outcome {
         self.check_numbers(self.read_numbers(client).await?, missing as u64)
     }
 
@@ -290,7 +296,7 @@ impl Record {
     /// When a value is wrong, or a write that had no effect is there.
     pub async fn lost(&self, client: &mut Client) -> Outcome<Vec<(u64, Instant)>> {
         let known = self.acknowledged.iter().map(|(number, time)| (*number, Some(*time)));
-        let others = self.unknown.iter().chain(&self.unread).map(|number| (*number, None));
+        let others = self.unknown.iter().chain(&self.refused).map(|number| (*number, None));
         let mut lost = Vec::new();
         for batch in known.chain(others).collect::<Vec<_>>().chunks(500) {
             let keys = batch.iter().map(|(number, _)| format!(" w{}:{number}", self.id));
@@ -304,7 +310,7 @@ impl Record {
                 let text = || format!("w{}:{number} is {value}", self.id);
                 ensure(value.bytes() == Some(number.to_string().as_bytes()), text)?;
                 let text = || format!("{}, but it was refused or got no reply", text());
-                ensure(self.unread.binary_search(number).is_err(), text)?;
+                ensure(self.refused.binary_search(number).is_err(), text)?;
             }
         }
         Ok(lost)
@@ -315,7 +321,7 @@ impl Record {
 #[must_use]
 pub fn summary(records: &[Record]) -> String {
     let acknowledged: usize = records.iter().map(|record| record.times.len()).sum();
-    let unknown = |record: &Record| record.unknown.len() as u64 + record.uncounted;
+    let unknown = |record: &Record| record.unknown.len() as u64 + record.unknown_incrs;
     let unknown: u64 = records.iter().map(unknown).sum();
     format!("{acknowledged} writes acknowledged, {unknown} unknown")
 }
@@ -337,28 +343,28 @@ pub fn gap(records: &[Record], slot: usize, from: Instant) -> Option<Duration> {
 pub async fn check(
     endpoints: &[Endpoint],
     records: &[Record],
-    spared: Option<Range<Instant>>,
+    exempt: Option<Range<Instant>>,
 ) -> Outcome<usize> {
-    let is_spared = |time: &Instant| spared.as_ref().is_some_and(|spared| spared.contains(time));
+    let is_exempt = |time: &Instant| exempt.as_ref().is_some_and(|exempt| exempt.contains(time));
     // A counter that may lose increments may also go back.
-    if spared.is_none() {
+    if exempt.is_none() {
         let first = records.iter().find_map(|record| record.contradiction.as_ref());
         first.map_or(Ok(()), |text| Err(Failure::new(text)))?;
     }
     let highest = highest_shared(records)?;
-    let mut most_lost = 0;
+    let mut max_lost = 0;
     for endpoint in endpoints {
         let read = async {
             let (mut client, mut count) = (endpoint.open().await?, 0);
             for record in records {
                 let lost = record.lost(&mut client).await?;
-                if let Some((number, _)) = lost.iter().find(|(_, time)| !is_spared(time)) {
+                if let Some((number, _)) = lost.iter().find(|(_, time)| !is_exempt(time)) {
                     let text = format!("w{}:{number} was acknowledged and is lost", record.id);
                     return Err(Failure::new(text));
                 }
                 count += lost.len();
-                let missing = record.times.iter().filter(|time| is_spared(time)).count();
-                record.count(&mut client, missing).await?;
+                let missing = record.times.iter().filter(|time| is_exempt(time)).count();
+                record.verify_numbers(&mut client, missing).await?;
             }
             let shared = read_number(&mut client, &[b"GET", b"shared"]).await?;
             ensure(shared >= highest, || {
@@ -366,19 +372,19 @@ pub async fn check(
             })?;
             Ok(count)
         };
-        let count = read.await.map_err(|it: Failure| it.during(format!("n{}", endpoint.slot)))?;
-        most_lost = most_lost.max(count);
+        let count = read.await.map_err(|e: Failure| e.during(format!("n{}", endpoint.slot)))?;
+        max_lost = max_lost.max(count);
     }
-    Ok(most_lost)
+    Ok(max_lost)
 }
 
 /// Returns the highest reply of the shared counter. Fails if a reply was given twice, as two leaders would do.
 fn highest_shared(records: &[Record]) -> Outcome<u64> {
-    let mut given = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for count in records.iter().flat_map(|record| &record.shared) {
-        ensure(given.insert(*count), || format!("two increments of shared got {count}"))?;
+        ensure(seen.insert(*count), || format!("two increments of shared got {count}"))?;
     }
-    Ok(given.last().copied().unwrap_or(0))
+    Ok(seen.last().copied().unwrap_or(0))
 }
 
 /// Waits until each endpoint has accepted a new write.
@@ -419,8 +425,13 @@ mod tests {
     #[test]
     fn numbers_lie_between_what_was_acknowledged_and_what_was_tried() {
         let (register, register_unknown) = (9, vec![4]);
-        let record =
-            Record { counted: 3, uncounted: 2, register, register_unknown, ..Record::default() };
+        let record = Record {
+            acked_incrs: 3,
+            unknown_incrs: 2,
+            register,
+            register_unknown,
+            ..Record::default()
+        };
         let holds = |numbers, missing| record.check_numbers(numbers, missing).is_ok();
         assert!(holds([3, 9], 0) && holds([5, 4], 0) && holds([2, 9], 1));
         assert!(!holds([2, 9], 0) && !holds([6, 9], 0) && !holds([3, 8], 0));

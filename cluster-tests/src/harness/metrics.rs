@@ -29,13 +29,13 @@ impl Counters {
             if code != 200 {
                 return Err(Failure::new(format!("/metrics of n{} answers {code}", endpoint.slot)));
             }
-            counters.take(&body);
+            counters.add_samples(&body);
         }
         Ok(counters)
     }
 
     /// Adds the samples of one node.
-    fn take(&mut self, text: &str) {
+    fn add_samples(&mut self, text: &str) {
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             // Labels may hold blanks, the value holds none.
             let Some((name, value)) = line.rsplit_once(' ') else { continue };
@@ -54,7 +54,7 @@ impl Counters {
 
     /// Gives the samples of one metric by the values of a label.
     #[must_use]
-    pub fn by(&self, name: &str, label: &str) -> BTreeMap<String, u64> {
+    pub fn by_label(&self, name: &str, label: &str) -> BTreeMap<String, u64> {
         let value = |sample: &str| {
             let labels = sample.strip_prefix(name)?.strip_prefix('{')?;
             let (_, rest) = labels.split_once(&format!("{label}=\""))?;
@@ -77,13 +77,15 @@ mod tests {
     #[test]
     fn samples_are_summed_up_and_absent_ones_are_unknown() {
         let mut before = Counters::default();
-        before.take("# HELP a_total x\na_total{peer=\"n 1\"} 2\na_total{peer=\"n2\"} 3\nb 1\n");
+        before.add_samples(
+            "# HELP a_total x\na_total{peer=\"n 1\"} 2\na_total{peer=\"n2\"} 3\nb 1\n",
+        );
         let mut after = before.clone();
-        after.take("a_total{peer=\"n3\"} 4\nc 9\nd 1.5\n");
+        after.add_samples("a_total{peer=\"n3\"} 4\nc 9\nd 1.5\n");
         assert_eq!((before.get("a_total"), before.get("c")), (Some(5), None));
         assert_eq!(after.since(&before, "a_total"), Some(4));
         assert_eq!(
-            before.by("a_total", "peer"),
+            before.by_label("a_total", "peer"),
             BTreeMap::from([("n 1".into(), 2), ("n2".into(), 3)])
         );
         assert_eq!((after.since(&before, "c"), after.since(&before, "d")), (Some(9), None));

@@ -2,20 +2,20 @@
 //!
 //! Owns no check of the product. Invariant: nothing here waits without a deadline.
 
-pub mod chance;
 pub mod client;
 pub mod disks;
 pub mod endpoint;
 pub mod errors;
 pub mod failure;
 pub mod figures;
-pub mod heard;
 pub mod load;
 pub mod metrics;
 pub mod network;
 pub mod pace;
 pub mod process;
+pub mod pushes;
 pub mod reply;
+pub mod rng;
 pub mod sampler;
+pub mod sequence;
 pub mod table;
-pub mod whole;

@@ -14,9 +14,9 @@ const TICK: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub struct Pace {
     ticks: Interval,
-    begun: Instant,
+    start: Instant,
     rate: f64,
-    given: usize,
+    issued: usize,
 }
 
 impl Pace {
@@ -25,7 +25,7 @@ impl Pace {
     pub fn new(rate: f64) -> Self {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { ticks, begun: Instant::now(), rate, given: 0 }
+        Self { ticks, start: Instant::now(), rate, issued: 0 }
     }
 
     /// Waits for the next tick, and gives how many commands are due.
@@ -39,9 +39,9 @@ impl Pace {
             clippy::cast_sign_loss,
             reason = "a number of commands, far below what a double holds"
         )]
-        let all = (self.begun.elapsed().as_secs_f64() * self.rate) as usize;
-        let due = all.saturating_sub(self.given);
-        self.given = all;
+        let total = (self.start.elapsed().as_secs_f64() * self.rate) as usize;
+        let due = total.saturating_sub(self.issued);
+        self.issued = total;
         due
     }
 }

@@ -90,20 +90,20 @@ impl Reply {
 /// # Errors
 /// When the bytes cannot be the beginning of a reply.
 pub fn decode(bytes: &[u8]) -> Outcome<Option<(Reply, usize)>> {
-    let mut cursor = Cursor { bytes, at: 0 };
-    Ok(cursor.reply(0)?.map(|reply| (reply, cursor.at)))
+    let mut cursor = Cursor { bytes, pos: 0 };
+    Ok(cursor.reply(0)?.map(|reply| (reply, cursor.pos)))
 }
 
 struct Cursor<'a> {
     bytes: &'a [u8],
-    at: usize,
+    pos: usize,
 }
 
 impl<'a> Cursor<'a> {
     fn line(&mut self) -> Option<&'a [u8]> {
-        let rest = self.bytes.get(self.at..)?;
+        let rest = self.bytes.get(self.pos..)?;
         let end = rest.windows(2).position(|pair| pair == b"\r\n")?;
-        self.at += end + 2;
+        self.pos += end + 2;
         rest.get(..end)
     }
 
@@ -117,14 +117,14 @@ impl<'a> Cursor<'a> {
     fn body(&mut self, length: i64) -> Outcome<Option<Vec<u8>>> {
         let length = usize::try_from(length)
             .map_err(|_| Failure::new(format!("negative length {length}")))?;
-        let Some(body) = self.bytes.get(self.at..self.at + length) else { return Ok(None) };
-        let Some(end) = self.bytes.get(self.at + length..self.at + length + 2) else {
+        let Some(body) = self.bytes.get(self.pos..self.pos + length) else { return Ok(None) };
+        let Some(end) = self.bytes.get(self.pos + length..self.pos + length + 2) else {
             return Ok(None);
         };
         if end != b"\r\n" {
             return Err(Failure::new(format!("bulk of {length} bytes not followed by CR LF")));
         }
-        self.at += length + 2;
+        self.pos += length + 2;
         Ok(Some(body.to_vec()))
     }
 

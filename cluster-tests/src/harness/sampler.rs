@@ -16,11 +16,11 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{processor_time, resident, status};
 
 /// How long a node may take to tell the size of its log.
-const PATIENCE: Duration = Duration::from_millis(500);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A process to look at.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Subject {
+pub struct SampleTarget {
     /// The number of its node.
     pub node: u8,
     /// Its id.
@@ -42,25 +42,25 @@ impl Sampler {
     /// When `/proc` is not that of this process, so that the sampler can inspect no process.
     pub fn start(
         recorder: &Recorder,
-        begun: Instant,
-        every: Duration,
-        subjects: watch::Receiver<Vec<Subject>>,
+        start: Instant,
+        period: Duration,
+        targets: watch::Receiver<Vec<SampleTarget>>,
     ) -> Outcome<Self> {
-        let here = std::fs::read_link("/proc/self").unwrap_or_default();
-        if here != Path::new(&std::process::id().to_string()) {
+        let proc_self = std::fs::read_link("/proc/self").unwrap_or_default();
+        if proc_self != Path::new(&std::process::id().to_string()) {
             return Err(Failure::new("/proc is that of another namespace"));
         }
         let recorder = recorder.clone();
         Ok(Self(tokio::spawn(async move {
-            let mut ticks = interval(every);
+            let mut ticks = interval(period);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 ticks.tick().await;
-                let now = subjects.borrow().clone();
-                for subject in now {
-                    let at = Nanos::try_from(begun.elapsed().as_nanos()).unwrap_or(Nanos::MAX);
+                let current = targets.borrow().clone();
+                for target in current {
+                    let at = Nanos::try_from(start.elapsed().as_nanos()).unwrap_or(Nanos::MAX);
                     // One that has just ended has nothing to tell.
-                    if let Ok(line) = sample(&subject, at).await {
+                    if let Ok(line) = sample(&target, at).await {
                         recorder.record(line);
                     }
                 }
@@ -79,21 +79,21 @@ impl Drop for Sampler {
 ///
 /// # Errors
 /// When there is no such process.
-pub async fn sample(subject: &Subject, at: Nanos) -> Outcome<Line> {
-    let resident = resident(subject.pid)?;
-    let processor = processor_time(subject.pid)?;
-    let told = match subject.http {
-        Some(http) => timeout(PATIENCE, status(http)).await.ok().and_then(Result::ok),
+pub async fn sample(target: &SampleTarget, at: Nanos) -> Outcome<Line> {
+    let resident = resident(target.pid)?;
+    let processor = processor_time(target.pid)?;
+    let json = match target.http {
+        Some(http) => timeout(STATUS_TIMEOUT, status(http)).await.ok().and_then(Result::ok),
         None => None,
     };
-    let log = told.and_then(|told| told.pointer("/raft/log_bytes")?.as_u64());
+    let log = json.and_then(|json| json.pointer("/raft/log_bytes")?.as_u64());
     Ok(Line::Sample {
         at,
-        node: subject.node,
+        node: target.node,
         resident,
         processor_ms: u64::try_from(processor.as_millis()).unwrap_or(u64::MAX),
         log,
-        data: subject.data.as_deref().map(size),
+        data: target.data.as_deref().map(size),
     })
 }
 
@@ -101,12 +101,12 @@ pub async fn sample(subject: &Subject, at: Nanos) -> Outcome<Line> {
 #[must_use]
 pub fn size(folder: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
-    let one = |entry: std::fs::DirEntry| match entry.metadata() {
+    let entry_size = |entry: std::fs::DirEntry| match entry.metadata() {
         Ok(data) if data.is_dir() => size(&entry.path()),
         Ok(data) => data.len(),
         Err(_) => 0,
     };
-    entries.flatten().map(one).sum()
+    entries.flatten().map(entry_size).sum()
 }
 
 #[cfg(test)]
@@ -120,25 +120,25 @@ mod tests {
         std::fs::create_dir(folder.path().join("deep"))?;
         std::fs::write(folder.path().join("deep/file"), [0; 1000])?;
         std::fs::write(folder.path().join("file"), [0; 24])?;
-        let subject = Subject {
+        let target = SampleTarget {
             node: 2,
             pid: std::process::id(),
             http: None,
             data: Some(folder.path().to_owned()),
         };
         let Line::Sample { at: 7, node: 2, resident, log: None, data: Some(1024), .. } =
-            sample(&subject, 7).await?
+            sample(&target, 7).await?
         else {
             return Err(Failure::new("another line"));
         };
         assert!(resident > 1 << 20, "{resident}");
-        let gone = Subject { pid: u32::MAX, ..subject.clone() };
+        let gone = SampleTarget { pid: u32::MAX, ..target.clone() };
         assert!(sample(&gone, 7).await.is_err());
 
         let recorder = Recorder::new();
-        let subjects = watch::Sender::new(vec![gone, subject]);
-        let every = Duration::from_millis(1);
-        let sampler = Sampler::start(&recorder, Instant::now(), every, subjects.subscribe())?;
+        let targets = watch::Sender::new(vec![gone, target]);
+        let period = Duration::from_millis(1);
+        let sampler = Sampler::start(&recorder, Instant::now(), period, targets.subscribe())?;
         while recorder.len() < 3 {
             tokio::task::yield_now().await;
         }

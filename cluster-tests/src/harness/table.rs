@@ -8,11 +8,11 @@ use super::figures::note;
 #[derive(Debug, Default)]
 pub struct Table {
     rows: Vec<String>,
-    sides: Vec<String>,
+    columns: Vec<String>,
     values: Vec<(usize, usize, f64)>,
 }
 
-fn place(names: &mut Vec<String>, name: &str) -> usize {
+fn intern(names: &mut Vec<String>, name: &str) -> usize {
     names.iter().position(|other| other == name).unwrap_or_else(|| {
         names.push(name.to_owned());
         names.len() - 1
@@ -21,37 +21,40 @@ fn place(names: &mut Vec<String>, name: &str) -> usize {
 
 impl Table {
     /// Adds one measurement. The name of the row says its unit.
-    pub fn add(&mut self, row: &str, side: &str, value: f64) {
-        self.values.push((place(&mut self.rows, row), place(&mut self.sides, side), value));
+    pub fn add(&mut self, row: &str, column: &str, value: f64) {
+        self.values.push((intern(&mut self.rows, row), intern(&mut self.columns, column), value));
     }
 
     /// Adds the median, the 99th percentile and the longest of `times` as three rows, unless there are none.
-    pub fn add_times(&mut self, row: &str, side: &str, mut times: Vec<std::time::Duration>) {
+    pub fn add_times(&mut self, row: &str, column: &str, mut times: Vec<std::time::Duration>) {
         times.sort_unstable();
         for (name, share) in [("median", 0.5), ("p99", 0.99), ("longest", 1.0)] {
             if let Some(time) = super::figures::quantile(&times, share) {
-                self.add(&format!("{row}: {name}, µs"), side, time.as_secs_f64() * 1e6);
+                self.add(&format!("{row}: {name}, µs"), column, time.as_secs_f64() * 1e6);
             }
         }
     }
 
     fn median(&self, cell: (usize, usize)) -> Option<f64> {
-        let own = self.values.iter().filter(|(row, side, _)| (*row, *side) == cell);
-        let mut values: Vec<f64> = own.map(|(_, _, value)| *value).collect();
+        let in_cell = self.values.iter().filter(|(row, column, _)| (*row, *column) == cell);
+        let mut values: Vec<f64> = in_cell.map(|(_, _, value)| *value).collect();
         values.sort_by(f64::total_cmp);
         Some(f64::midpoint(*values.get(values.len() / 2)?, values[(values.len() - 1) / 2]))
     }
 
-    fn text(&self) -> String {
-        let mut text =
-            format!("| | {} |\n|---|{}", self.sides.join(" | "), "--:|".repeat(self.sides.len()));
+    fn render(&self) -> String {
+        let mut text = format!(
+            "| | {} |\n|---|{}",
+            self.columns.join(" | "),
+            "--:|".repeat(self.columns.len())
+        );
         for (row, name) in self.rows.iter().enumerate() {
             text += &format!("\n| {name} |");
             let first = self.median((row, 0)).filter(|first| *first > 0.0);
-            for side in 0..self.sides.len() {
-                if let Some(value) = self.median((row, side)) {
+            for column in 0..self.columns.len() {
+                if let Some(value) = self.median((row, column)) {
                     text += &format!(" {value:.*}", if value < 100.0 { 2 } else { 0 });
-                    if let Some(first) = first.filter(|_| side > 0) {
+                    if let Some(first) = first.filter(|_| column > 0) {
                         text += &format!(" ({:.2}x)", value / first);
                     }
                 }
@@ -63,7 +66,7 @@ impl Table {
 
     /// Prints it.
     pub fn print(&self) {
-        note(self.text());
+        note(self.render());
     }
 }
 
@@ -74,11 +77,12 @@ mod tests {
     #[test]
     fn a_cell_is_a_median_with_its_ratio_to_the_first_column() {
         let mut table = Table::default();
-        for (side, value) in [("a", 900.0), ("b", 40.0), ("a", 100.0), ("b", 60.0), ("a", 200.0)] {
-            table.add("rate", side, value);
+        for (column, value) in [("a", 900.0), ("b", 40.0), ("a", 100.0), ("b", 60.0), ("a", 200.0)]
+        {
+            table.add("rate", column, value);
         }
         table.add("only b", "b", 1.5);
         let rows = "| rate | 200 | 50.00 (0.25x) |\n| only b | | 1.50 |";
-        assert_eq!(table.text(), format!("| | a | b |\n|---|--:|--:|\n{rows}"));
+        assert_eq!(table.render(), format!("| | a | b |\n|---|--:|--:|\n{rows}"));
     }
 }

@@ -13,15 +13,15 @@ use tokio::task::JoinSet;
 
 use super::Line;
 use super::nemesis::Family;
-use super::verdict::End;
+use super::verdict::RunStatus;
 use crate::harness::failure::{Failure, Outcome};
 
-struct Done {
+struct RunResult {
     family: Family,
     nodes: usize,
     code: Option<i32>,
     /// The result line, or the last one before it ended.
-    told: String,
+    summary: String,
 }
 
 /// Runs them.
@@ -32,38 +32,38 @@ struct Done {
 pub(super) async fn run(line: &Line) -> Outcome<ExitCode> {
     // Built once, before many want it at a time.
     crate::harness::process::binary()?;
-    let gate = Arc::new(Semaphore::new(line.parallel.max(1)));
+    let permits = Arc::new(Semaphore::new(line.parallel.max(1)));
     let mut runs = JoinSet::new();
     for nodes in [3, 5] {
         for family in Family::ALL {
-            let (gate, line) = (Arc::clone(&gate), line.clone());
+            let (permits, line) = (Arc::clone(&permits), line.clone());
             runs.spawn(async move {
-                let permit = gate.acquire_owned().await;
-                let done = one(&line, family, nodes).await;
+                let permit = permits.acquire_owned().await;
+                let result = run_child(&line, family, nodes).await;
                 drop(permit);
-                done
+                result
             });
         }
     }
     let mut table = Vec::new();
-    while let Some(done) = runs.join_next().await {
-        let done = done.map_err(|error| Failure::new(error.to_string()))??;
-        println!("done: {} {}: {}", done.family, done.nodes, done.told);
-        table.push(done);
+    while let Some(result) = runs.join_next().await {
+        let result = result.map_err(|error| Failure::new(error.to_string()))??;
+        println!("done: {} {}: {}", result.family, result.nodes, result.summary);
+        table.push(result);
     }
-    table.sort_by_key(|done| (done.family, done.nodes));
+    table.sort_by_key(|result| (result.family, result.nodes));
     println!();
-    let mut worst = End::Valid;
-    for done in &table {
-        let end = match done.code {
-            Some(0) => End::Valid,
-            Some(1) => End::Invalid,
-            Some(3) => End::LeftOut,
-            Some(5) => End::Unknown,
-            _ => End::Rejected,
+    let mut worst = RunStatus::Valid;
+    for result in &table {
+        let end = match result.code {
+            Some(0) => RunStatus::Valid,
+            Some(1) => RunStatus::Invalid,
+            Some(3) => RunStatus::Skipped,
+            Some(5) => RunStatus::Unknown,
+            _ => RunStatus::Rejected,
         };
-        println!("{:16} {}  {:9} {}", done.family, done.nodes, end.word(), done.told);
-        if !(end == End::LeftOut && line.allow_missing) {
+        println!("{:16} {}  {:9} {}", result.family, result.nodes, end.label(), result.summary);
+        if !(end == RunStatus::Skipped && line.allow_missing) {
             worst = worst.max(end);
         }
     }
@@ -71,7 +71,7 @@ pub(super) async fn run(line: &Line) -> Outcome<ExitCode> {
 }
 
 #[expect(clippy::print_stdout, reason = "a tool for a terminal")]
-async fn one(line: &Line, family: Family, nodes: usize) -> Outcome<Done> {
+async fn run_child(line: &Line, family: Family, nodes: usize) -> Outcome<RunResult> {
     let mut command = Command::new(std::env::current_exe()?);
     let workloads: Vec<&str> = line.workloads.iter().map(|workload| workload.name()).collect();
     command.args(["jepsen", "--family", family.name(), "--nodes", &nodes.to_string()]);
@@ -88,17 +88,17 @@ async fn one(line: &Line, family: Family, nodes: usize) -> Outcome<Done> {
     }
     command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn()?;
-    let (mut told, mut last) = (None, String::new());
+    let (mut summary, mut last) = (None, String::new());
     if let Some(output) = child.stdout.take() {
         let mut lines = BufReader::new(output).lines();
         while let Some(text) = lines.next_line().await? {
             if text.starts_with("jepsen: ") || text.starts_with("left out: ") {
-                told = Some(text.clone());
+                summary = Some(text.clone());
             }
             println!("{family} {nodes}: {text}");
             last = text;
         }
     }
     let code = child.wait().await?.code();
-    Ok(Done { family, nodes, code, told: told.unwrap_or(last) })
+    Ok(RunResult { family, nodes, code, summary: summary.unwrap_or(last) })
 }

@@ -16,7 +16,7 @@ use quorate::keyspace::{Keyspace, Limits};
 use quorate::storage::RealDisk;
 
 use super::calls::request;
-use super::wire::Words;
+use super::connection::Words;
 use super::workload::Workload;
 use crate::check::history::Call;
 use crate::harness::endpoint::read_number;
@@ -30,14 +30,14 @@ type Counts = BTreeMap<String, i64>;
 /// Reads the counters among `keys` at each node, kills the nodes, and audits each log. It must end with what was read.
 pub(super) async fn logs(group: &mut Group, keys: &BTreeSet<String>) -> Outcome {
     if !group.is_durable() {
-        figures::left_out("the audit of the logs, because the nodes kept nothing on disk");
+        figures::skipped("the audit of the logs, because the nodes kept nothing on disk");
         return Ok(());
     }
     let mut read = Vec::new();
     for endpoint in group.open() {
         let (mut client, mut counts) = (endpoint.open().await?, Counts::new());
         for key in keys.iter().filter(|key| is_counter(key)) {
-            let words = words(key);
+            let words = read_command(key);
             let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             counts.insert(key.clone(), read_number(&mut client, &words).await?.cast_signed());
         }
@@ -46,44 +46,44 @@ pub(super) async fn logs(group: &mut Group, keys: &BTreeSet<String>) -> Outcome 
     read.dedup();
     let [read] = &read[..] else { return Err(Failure::new(format!("the nodes read {read:?}"))) };
     ensure(!read.is_empty(), || "it needs the workload `counter`".to_owned())?;
-    let (slots, mut whole) = (group.slots(), 0);
+    let (slots, mut full_logs) = (group.slots(), 0);
     group.kill_all(&slots).await?;
     for slot in slots {
-        let strange = |error: quorate::storage::Error| Failure::new(format!("n{slot}: {error}"));
-        let disk = RealDisk::open(&group.data_folder(slot)).map_err(strange)?;
-        let store = Store::open(Arc::new(disk), NodeId::from_random(1)).map_err(strange)?;
-        let (first, mut keyspace) = store.snapshot(Limits::default()).map_err(strange)?;
+        let to_failure = |error: quorate::storage::Error| Failure::new(format!("n{slot}: {error}"));
+        let disk = RealDisk::open(&group.data_folder(slot)).map_err(to_failure)?;
+        let store = Store::open(Arc::new(disk), NodeId::from_random(1)).map_err(to_failure)?;
+        let (first, mut keyspace) = store.snapshot(Limits::default()).map_err(to_failure)?;
         let serials = replay(&mut keyspace, &store.entries(first));
         let serials = serials.map_err(|failure| failure.during(format!("n{slot}")))?;
         let last = counts(&keyspace, read.keys())?;
         ensure(last == *read, || format!("the log of n{slot} ends with {last:?}, not {read:?}"))?;
-        whole += usize::from(first == 0);
+        full_logs += usize::from(first == 0);
         let (applied, repeated) = (serials.applied.len(), serials.repeated);
         figures::figure(format!(
             "log of n{slot} from index {first}: {applied} batches changed a counter, each once; {repeated} were logged again"
         ));
     }
-    ensure(whole > 0, || "no node has kept the whole log".to_owned())
+    ensure(full_logs > 0, || "no node has kept the whole log".to_owned())
 }
 
 fn is_counter(key: &str) -> bool {
-    Workload::of(key) == Some(Workload::Counter)
+    Workload::from_key(key) == Some(Workload::Counter)
 }
 
 /// The command that reads a counter.
-fn words(key: &str) -> Words {
+fn read_command(key: &str) -> Words {
     request(key, &Call::Count).unwrap_or_default()
 }
 
 fn counts<'a>(keyspace: &Keyspace, keys: impl Iterator<Item = &'a String>) -> Outcome<Counts> {
     let count = |key: &str| {
-        let words: Vec<Bytes> = words(key).into_iter().map(Bytes::from).collect();
+        let words: Vec<Bytes> = read_command(key).into_iter().map(Bytes::from).collect();
         let reply = keyspace.read(keyspace.now(), &Operation::new(0, Command::parse(&words).ok()?));
         let Reply::Bulk(bytes) = &reply else { return (reply == Reply::Nil).then_some(0) };
         std::str::from_utf8(bytes).ok()?.parse().ok()
     };
-    let wrong = |key: &str| Failure::new(format!("{key} holds no number"));
-    keys.map(|key| Ok((key.clone(), count(key).ok_or_else(|| wrong(key))?))).collect()
+    let not_a_number = |key: &str| Failure::new(format!("{key} holds no number"));
+    keys.map(|key| Ok((key.clone(), count(key).ok_or_else(|| not_a_number(key))?))).collect()
 }
 
 /// What a request does to a counter: it adds an amount, or deletes it.
@@ -100,8 +100,8 @@ fn change(request: &Request) -> Option<(String, Option<i64>)> {
     is_counter(&key).then_some((key, amount))
 }
 
-fn replay(keyspace: &mut Keyspace, entries: &[(u64, Entry)]) -> Outcome<Serials> {
-    let mut serials = Serials::default();
+fn replay(keyspace: &mut Keyspace, entries: &[(u64, Entry)]) -> Outcome<BatchAudit> {
+    let mut serials = BatchAudit::default();
     for (index, entry) in entries {
         let Action::Batch { session, serial, requests, .. } = &entry.action else {
             keyspace.apply(*index, entry);
@@ -110,34 +110,38 @@ fn replay(keyspace: &mut Keyspace, entries: &[(u64, Entry)]) -> Outcome<Serials>
         let changes: Vec<_> = requests.iter().filter_map(change).collect();
         let before = counts(keyspace, changes.iter().map(|(key, _)| key))?;
         keyspace.apply(*index, entry);
-        let (after, mut asked) = (counts(keyspace, before.keys())?, before.clone());
+        let (after, mut expected) = (counts(keyspace, before.keys())?, before.clone());
         for (key, amount) in changes {
-            asked.entry(key).and_modify(|count| *count = amount.map_or(0, |by| *count + by));
+            expected.entry(key).and_modify(|count| *count = amount.map_or(0, |by| *count + by));
         }
-        let noted = serials.note((*session, *serial), [&before, &after, &asked]);
-        noted.map_err(|failure| failure.during(format!("entry {index}")))?;
+        let result = serials.check_batch((*session, *serial), [&before, &after, &expected]);
+        result.map_err(|failure| failure.during(format!("entry {index}")))?;
     }
     Ok(serials)
 }
 
 /// The batches of a log, by session and serial.
 #[derive(Debug, Default)]
-struct Serials {
+struct BatchAudit {
     seen: BTreeSet<(SessionId, u64)>,
     applied: BTreeSet<(SessionId, u64)>,
     repeated: usize,
 }
 
-impl Serials {
-    fn note(&mut self, name: (SessionId, u64), [before, after, asked]: [&Counts; 3]) -> Outcome {
-        self.repeated += usize::from(!self.seen.insert(name));
+impl BatchAudit {
+    fn check_batch(
+        &mut self,
+        batch: (SessionId, u64),
+        [before, after, expected]: [&Counts; 3],
+    ) -> Outcome {
+        self.repeated += usize::from(!self.seen.insert(batch));
         if before == after {
             return Ok(());
         }
-        ensure(self.applied.insert(name), || {
-            format!("the batch {name:?} changed a counter again")
+        ensure(self.applied.insert(batch), || {
+            format!("the batch {batch:?} changed a counter again")
         })?;
-        ensure(after == asked, || format!("{before:?} became {after:?}, not {asked:?}"))
+        ensure(after == expected, || format!("{before:?} became {after:?}, not {expected:?}"))
     }
 }
 
@@ -172,14 +176,16 @@ mod tests {
 
     #[test]
     fn a_serial_that_changes_a_counter_twice_or_wrongly_is_found() {
-        let mut serials = Serials::default();
-        let mut note = |serial, counts: [i64; 3]| {
+        let mut serials = BatchAudit::default();
+        let mut check = |serial, counts: [i64; 3]| {
             let counts = counts.map(|count| Counts::from([("counter-1".to_owned(), count)]));
-            serials.note((SessionId(1), serial), counts.each_ref()).map_err(|it| it.to_string())
+            serials
+                .check_batch((SessionId(1), serial), counts.each_ref())
+                .map_err(|it| it.to_string())
         };
-        assert!(note(1, [0, 2, 2]).is_ok());
-        assert!(note(1, [2, 2, 4]).is_ok(), "repeated without effect");
-        assert!(note(1, [2, 4, 4]).unwrap_err().contains("again"));
-        assert!(note(2, [2, 3, 4]).unwrap_err().contains("became"));
+        assert!(check(1, [0, 2, 2]).is_ok());
+        assert!(check(1, [2, 2, 4]).is_ok(), "repeated without effect");
+        assert!(check(1, [2, 4, 4]).unwrap_err().contains("again"));
+        assert!(check(2, [2, 3, 4]).unwrap_err().contains("became"));
     }
 }

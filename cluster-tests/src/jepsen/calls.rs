@@ -4,7 +4,7 @@
 //! shape than the call's is no answer; it is told as such and fails the run.
 #![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
 
-use super::wire::{Words, words};
+use super::connection::{Words, words};
 use crate::check::history::{Answer, Call};
 use crate::harness::reply::Reply;
 
@@ -51,10 +51,10 @@ pub(super) fn answer(call: &Call, reply: &Reply) -> Option<Answer> {
         Call::Read | Call::FieldGet(_) => value(reply).map(Answer::Value),
         Call::Write(_) | Call::WriteFor { .. } => is_ok(reply).then_some(Answer::None),
         Call::Cas { .. } | Call::Delete | Call::Add(_) | Call::Remove(_) | Call::Contains(_) => {
-            yes(reply)
+            boolean(reply)
         }
         Call::FieldSet { .. } | Call::FieldDelete(_) | Call::Persist | Call::Bind { .. } => {
-            yes(reply)
+            boolean(reply)
         }
         Call::Members | Call::Range => {
             reply.elements()?.iter().map(number).collect::<Option<_>>().map(Answer::Values)
@@ -74,7 +74,7 @@ fn is_ok(reply: &Reply) -> bool {
     *reply == Reply::Simple(b"OK".to_vec())
 }
 
-fn yes(reply: &Reply) -> Option<Answer> {
+fn boolean(reply: &Reply) -> Option<Answer> {
     match reply.integer()? {
         0 => Some(Answer::Yes(false)),
         1 => Some(Answer::Yes(true)),

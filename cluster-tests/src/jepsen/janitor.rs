@@ -11,56 +11,56 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::book::{Book, operation};
-use super::team::{PATIENCE_MAX, Retired, judge, perform};
-use super::verdict::Sum;
-use super::wire::{Told, Wire, words};
+use super::client_pool::{OPERATION_TIME_MAX, RetiredKey, classify_response, perform};
+use super::connection::{NodeConn, Response, words};
+use super::journal::{Journal, operation};
+use super::verdict::VerdictTotals;
 use super::workload::Workload;
 use crate::check::history::Outcome as Known;
-use crate::harness::chance::Chance;
-use crate::harness::endpoint::{Endpoint, another};
+use crate::harness::endpoint::{Endpoint, pick_other};
+use crate::harness::rng::Rng;
 
 /// How long a key rests before its last read: longer than any client waits, and long enough to see another fault or two.
-const REST: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(30));
+const READ_DELAY: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(30));
 /// How long subscribers stay with a channel after the last publish.
-const LISTENING: Duration = Duration::from_secs(12);
+const UNSUBSCRIBE_DELAY: Duration = Duration::from_secs(12);
 /// How long a channel rests after that.
-const CHANNEL_REST: Duration = Duration::from_secs(8);
+const CHANNEL_CHECK_DELAY: Duration = Duration::from_secs(8);
 /// How long the last read waits for its reply.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the last read is tried; after that the key is judged without it, for the faults may last.
-const TRIES: Duration = Duration::from_secs(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What judging needs.
 #[derive(Debug, Clone)]
-pub(super) struct Bench {
-    pub(super) book: Arc<Book>,
-    pub(super) sum: Arc<Mutex<Sum>>,
+pub(super) struct KeyChecker {
+    pub(super) journal: Arc<Journal>,
+    pub(super) sum: Arc<Mutex<VerdictTotals>>,
     /// One judgement at a time, so that the cluster keeps the processors.
-    pub(super) gate: Arc<Semaphore>,
+    pub(super) permits: Arc<Semaphore>,
 }
 
-impl Bench {
+impl KeyChecker {
     /// Judges one key.
-    pub(super) async fn judge(&self, workload: Workload, key: String) {
-        let Ok(_permit) = self.gate.acquire().await else { return };
-        let lines = self.book.take(workload, &key);
-        let judged = tokio::task::spawn_blocking(move || super::verdict::of_key(workload, &lines));
-        match judged.await {
-            Ok(judged) => {
-                self.sum.lock().unwrap_or_else(PoisonError::into_inner).add(judged);
+    pub(super) async fn check(&self, workload: Workload, key: String) {
+        let Ok(_permit) = self.permits.acquire().await else { return };
+        let lines = self.journal.take(workload, &key);
+        let task = tokio::task::spawn_blocking(move || super::verdict::check_key(workload, &lines));
+        match task.await {
+            Ok(verdict) => {
+                self.sum.lock().unwrap_or_else(PoisonError::into_inner).add(verdict);
             }
-            Err(error) => self.book.trouble(format!("the check of {key} broke: {error}")),
+            Err(error) => self.journal.record_error(format!("the check of {key} broke: {error}")),
         }
     }
 }
 
 /// Works until the run stops and everything that was retired is judged or back among the live keys.
-pub(super) async fn work(
-    bench: Bench,
-    mut retired: mpsc::Receiver<Retired>,
+pub(super) async fn run(
+    checker: KeyChecker,
+    mut retired: mpsc::Receiver<RetiredKey>,
     endpoints: watch::Receiver<Vec<Endpoint>>,
-    mut chance: Chance,
+    mut rng: Rng,
     stop: Arc<AtomicBool>,
 ) {
     let mut tasks = JoinSet::new();
@@ -68,10 +68,10 @@ pub(super) async fn work(
         tokio::select! {
             key = retired.recv() => match key {
                 Some(key) => {
-                    let rest = chance.between(REST.0, REST.1);
-                    let own = chance.branch();
-                    let one = one(bench.clone(), key, rest, endpoints.clone(), own, Arc::clone(&stop));
-                    tasks.spawn(one);
+                    let delay = rng.between(READ_DELAY.0, READ_DELAY.1);
+                    let key_rng = rng.fork();
+                    let task = retire(checker.clone(), key, delay, endpoints.clone(), key_rng, Arc::clone(&stop));
+                    tasks.spawn(task);
                 }
                 None => break,
             },
@@ -86,56 +86,56 @@ pub(super) async fn work(
     while tasks.join_next().await.is_some() {}
 }
 
-async fn one(
-    bench: Bench,
-    retired: Retired,
-    rest: Duration,
+async fn retire(
+    checker: KeyChecker,
+    retired: RetiredKey,
+    delay: Duration,
     endpoints: watch::Receiver<Vec<Endpoint>>,
-    mut chance: Chance,
+    mut rng: Rng,
     stop: Arc<AtomicBool>,
 ) {
-    let Retired { workload, key, team } = retired;
+    let RetiredKey { workload, key, pool } = retired;
     let is_channel = workload == Workload::PubSub;
     // When the run stops meanwhile, it is one of the live keys.
-    if is_channel && !pause(LISTENING, &stop).await {
+    if is_channel && !pause(UNSUBSCRIBE_DELAY, &stop).await {
         return;
     }
-    team.hide(&key);
-    let rest = if is_channel { CHANNEL_REST } else { rest };
-    if !pause(rest.max(PATIENCE_MAX), &stop).await {
+    pool.unpublish(&key);
+    let delay = if is_channel { CHANNEL_CHECK_DELAY } else { delay };
+    if !pause(delay.max(OPERATION_TIME_MAX), &stop).await {
         return;
     }
     // A subscriber at a node that is paused has yet to hear what waits there.
-    while !bench.book.subscribed(&key).is_empty() {
+    while !checker.journal.subscribed(&key).is_empty() {
         if !pause(Duration::from_secs(1), &stop).await {
             return;
         }
     }
-    let deadline = Instant::now() + TRIES;
-    let mut wire = None;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let mut conn = None;
     while Instant::now() < deadline && !stop.load(Ordering::Relaxed) {
         let endpoints = endpoints.borrow().clone();
-        let Some(endpoint) = another(&endpoints, None, &mut chance) else {
+        let Some(endpoint) = pick_other(&endpoints, None, &mut rng) else {
             sleep(Duration::from_millis(100)).await;
             continue;
         };
-        match Wire::open(&endpoint).await {
+        match NodeConn::open(&endpoint).await {
             Ok(mut opened) => {
-                if last_read(&bench.book, &mut opened, workload, &key).await {
-                    wire = Some(opened);
+                if last_read(&checker.journal, &mut opened, workload, &key).await {
+                    conn = Some(opened);
                     break;
                 }
             }
             Err(_) => sleep(Duration::from_millis(100)).await,
         }
     }
-    if stop.load(Ordering::Relaxed) && wire.is_none() {
+    if stop.load(Ordering::Relaxed) && conn.is_none() {
         return;
     }
-    bench.judge(workload, key.clone()).await;
+    checker.check(workload, key.clone()).await;
     // So that the state does not grow with the length of the run. If it fails, the key stays, and no harm is done.
-    if let Some(mut wire) = wire {
-        drop::<Told>(wire.ask(words(&["DEL", &key]), PATIENCE).await);
+    if let Some(mut conn) = conn {
+        drop::<Response>(conn.call(words(&["DEL", &key]), REPLY_TIMEOUT).await);
     }
 }
 
@@ -149,14 +149,19 @@ async fn pause(time: Duration, stop: &AtomicBool) -> bool {
 }
 
 /// Reads all of a key once; tells whether that was answered.
-pub(super) async fn last_read(book: &Book, wire: &mut Wire, workload: Workload, key: &str) -> bool {
-    let Some(call) = workload.whole() else { return true };
-    let client = book.client();
-    let invoked = book.now();
-    let told = perform(wire, client, key, &call, PATIENCE).await;
-    let times = (invoked, book.now());
-    let (outcome, _) = judge(book, key, &call, told);
+pub(super) async fn last_read(
+    journal: &Journal,
+    conn: &mut NodeConn,
+    workload: Workload,
+    key: &str,
+) -> bool {
+    let Some(call) = workload.full_read() else { return true };
+    let client = journal.next_client();
+    let invoked = journal.now();
+    let response = perform(conn, client, key, &call, REPLY_TIMEOUT).await;
+    let times = (invoked, journal.now());
+    let (outcome, _) = classify_response(journal, key, &call, response);
     let is_ok = matches!(outcome, Known::Ok(_));
-    book.operation(workload, operation(client, wire.slot, key, call, times, outcome));
+    journal.record_op(workload, operation(client, conn.slot, key, call, times, outcome));
     is_ok
 }

@@ -10,26 +10,26 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use super::janitor::{self, Bench};
+use super::client_pool::ClientPool;
+use super::janitor::{self, KeyChecker};
 use super::subscribers;
-use super::team::Team;
 use super::workload::Workload;
-use crate::harness::chance::Chance;
 use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
+use crate::harness::rng::Rng;
 
 /// How many clients a team has, so at most so many use a key at a time.
-const CLIENTS: usize = 8;
+const CLIENTS_PER_POOL: usize = 8;
 /// How many teams a workload has, each with keys of its own: enough for the rate also where an answer takes a tenth of a second.
-const TEAMS: usize = 3;
+const POOLS: usize = 3;
 /// The pace is set higher than the rate that is asked for by this many hundredths, since some of the time goes to faults.
-const HASTE: u32 = 130;
+const RATE_PERCENT: u32 = 130;
 /// How many retired keys may wait for their judgement.
 const RETIRED_MAX: usize = 4096;
 
 /// Clients under way.
 pub(super) struct Load {
-    teams: Vec<(Workload, Arc<Team>)>,
+    pools: Vec<(Workload, Arc<ClientPool>)>,
     stop: Arc<AtomicBool>,
     stop_listening: Arc<AtomicBool>,
     clients: Vec<JoinHandle<()>>,
@@ -39,7 +39,7 @@ pub(super) struct Load {
 
 /// What is wanted.
 #[derive(Debug, Clone)]
-pub(super) struct Wanted<'a> {
+pub(super) struct LoadConfig<'a> {
     pub(super) workloads: &'a [Workload],
     /// Operations a second.
     pub(super) rate: u32,
@@ -48,57 +48,57 @@ pub(super) struct Wanted<'a> {
 
 impl Load {
     pub(super) fn start(
-        wanted: &Wanted<'_>,
-        bench: &Bench,
+        config: &LoadConfig<'_>,
+        checker: &KeyChecker,
         endpoints: &watch::Receiver<Vec<Endpoint>>,
-        chance: &mut Chance,
+        rng: &mut Rng,
     ) -> Self {
         let (stop, stop_listening) = (Arc::default(), Arc::default());
         let (retired_tx, retired) = mpsc::channel(RETIRED_MAX);
-        let janitor = janitor::work(
-            bench.clone(),
+        let janitor = janitor::run(
+            checker.clone(),
             retired,
             endpoints.clone(),
-            chance.branch(),
+            rng.fork(),
             Arc::clone(&stop),
         );
         let mut load = Self {
-            teams: Vec::new(),
+            pools: Vec::new(),
             clients: Vec::new(),
             subscribers: Vec::new(),
             janitor: tokio::spawn(janitor),
             stop,
             stop_listening,
         };
-        let count = wanted.workloads.len() * TEAMS * CLIENTS;
+        let count = config.workloads.len() * POOLS * CLIENTS_PER_POOL;
         let interval = Duration::from_secs(100) * u32::try_from(count).unwrap_or(u32::MAX)
-            / wanted.rate.max(1)
-            / HASTE;
-        for workload in wanted.workloads {
-            for _ in 0..TEAMS {
-                let team = Team::new(*workload, &bench.book, retired_tx.clone());
-                for _ in 0..CLIENTS {
-                    let home = load.clients.len() % wanted.slots.len().max(1);
-                    let home = wanted.slots.get(home).copied().unwrap_or(1);
-                    let own = chance.branch();
-                    load.clients.push(team.client(
+            / config.rate.max(1)
+            / RATE_PERCENT;
+        for workload in config.workloads {
+            for _ in 0..POOLS {
+                let pool = ClientPool::new(*workload, &checker.journal, retired_tx.clone());
+                for _ in 0..CLIENTS_PER_POOL {
+                    let home = load.clients.len() % config.slots.len().max(1);
+                    let home = config.slots.get(home).copied().unwrap_or(1);
+                    let client_rng = rng.fork();
+                    load.clients.push(pool.spawn_client(
                         home,
                         endpoints.clone(),
                         interval,
                         &load.stop,
-                        own,
+                        client_rng,
                     ));
                 }
-                load.teams.push((*workload, team));
+                load.pools.push((*workload, pool));
             }
         }
-        let channels: Vec<_> = load.teams(Workload::PubSub).map(|team| team.keys()).collect();
-        for slot in wanted.slots.iter().filter(|_| !channels.is_empty()) {
+        let channels: Vec<_> = load.pools(Workload::PubSub).map(|pool| pool.keys()).collect();
+        for slot in config.slots.iter().filter(|_| !channels.is_empty()) {
             let (endpoints, channels) = (endpoints.clone(), channels.clone());
             let stop = &load.stop_listening;
             load.subscribers.push(subscribers::start(
                 *slot,
-                &bench.book,
+                &checker.journal,
                 endpoints,
                 channels,
                 stop,
@@ -111,19 +111,19 @@ impl Load {
     ///
     /// # Errors
     /// When one broke.
-    pub(super) async fn stop_asking(&mut self) -> Outcome {
+    pub(super) async fn stop_clients(&mut self) -> Outcome {
         self.stop.store(true, Ordering::Relaxed);
         for client in self.clients.drain(..) {
             client.await.map_err(|error| Failure::new(format!("a client broke: {error}")))?;
         }
-        let judged = (&mut self.janitor).await;
-        judged.map_err(|error| Failure::new(format!("the janitor broke: {error}")))
+        let result = (&mut self.janitor).await;
+        result.map_err(|error| Failure::new(format!("the janitor broke: {error}")))
     }
 
     /// Gives the teams of a workload.
-    pub(super) fn teams(&self, workload: Workload) -> impl Iterator<Item = &Arc<Team>> {
-        let of = self.teams.iter().filter(move |(other, _)| *other == workload);
-        of.map(|(_, team)| team)
+    pub(super) fn pools(&self, workload: Workload) -> impl Iterator<Item = &Arc<ClientPool>> {
+        let matching = self.pools.iter().filter(move |(other, _)| *other == workload);
+        matching.map(|(_, pool)| pool)
     }
 
     /// Stops the subscribers.

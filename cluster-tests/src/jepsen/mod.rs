@@ -16,19 +16,19 @@
 
 mod all;
 mod audit;
-mod book;
 mod calls;
+mod client_pool;
+mod connection;
 mod finals;
 mod janitor;
+mod journal;
 mod load;
+mod monitor;
 pub mod nemesis;
 mod run;
 mod samples;
-mod scene;
 mod subscribers;
-mod team;
 mod verdict;
-mod wire;
 mod workload;
 
 use std::path::PathBuf;
@@ -37,10 +37,10 @@ use std::time::Duration;
 
 use self::nemesis::Family;
 use self::run::Setup;
-use self::verdict::End;
+use self::verdict::RunStatus;
 pub use self::workload::Workload;
 use crate::harness::failure::Outcome;
-use crate::harness::network::{self, Entered};
+use crate::harness::network::{self, EnterResult};
 use crate::harness::process::until_signal;
 
 /// The command line.
@@ -140,7 +140,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         is_brief: line.brief,
         audits_logs: line.audit_logs,
     };
-    enter(&setup, line.no_network, line.allow_missing).await
+    run_in_namespaces(&setup, line.no_network, line.allow_missing).await
 }
 
 /// Runs for hours, and fails also if memory or disk grow.
@@ -163,28 +163,32 @@ pub async fn soak(line: &SoakLine) -> Outcome<ExitCode> {
         is_brief: false,
         audits_logs: false,
     };
-    enter(&setup, false, false).await
+    run_in_namespaces(&setup, false, false).await
 }
 
 #[expect(clippy::print_stdout, reason = "a tool for a terminal")]
-async fn enter(setup: &Setup, no_network: bool, allow_missing: bool) -> Outcome<ExitCode> {
+async fn run_in_namespaces(
+    setup: &Setup,
+    no_network: bool,
+    allow_missing: bool,
+) -> Outcome<ExitCode> {
     let (network, missing) = if no_network {
         (None, Some("--no-network was given".to_owned()))
     } else {
         match network::enter()? {
-            Entered::Inside(network) => (Some(network), None),
-            Entered::Ended(code) => return Ok(code),
-            Entered::Missing(reason) => (None, Some(reason)),
+            EnterResult::Inside(network) => (Some(network), None),
+            EnterResult::Exited(code) => return Ok(code),
+            EnterResult::Unsupported(reason) => (None, Some(reason)),
         }
     };
     let running = run::run(setup, network, missing.as_deref());
     let Ok(report) = until_signal(async { Ok(running.await) }).await else {
-        return Ok(End::Rejected.code());
+        return Ok(RunStatus::Rejected.code());
     };
     let report = report?;
     for text in &report.lines {
         println!("{text}");
     }
-    let is_allowed = report.end == End::LeftOut && allow_missing;
+    let is_allowed = report.end == RunStatus::Skipped && allow_missing;
     Ok(if is_allowed { ExitCode::SUCCESS } else { report.end.code() })
 }

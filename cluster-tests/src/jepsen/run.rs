@@ -12,24 +12,24 @@ use quorate::time::Clock;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-use super::book::Book;
-use super::janitor::Bench;
-use super::load::{Load, Wanted};
-use super::nemesis::{Abilities, Family, Fault, Field, Installed, Nemesis};
+use super::janitor::KeyChecker;
+use super::journal::Journal;
+use super::load::{Load, LoadConfig};
+use super::monitor;
+use super::nemesis::{Abilities, Family, Fault, FaultEnv, FaultStatus, Nemesis};
 use super::samples::{self, Samples};
-use super::scene;
-use super::verdict::{End, Sum};
+use super::verdict::{RunStatus, VerdictTotals};
 use super::workload::Workload;
 use super::{audit, finals};
-use crate::check::history::{Head, Installation, Line};
-use crate::check::report::{self, About, Judgement};
-use crate::harness::chance::Chance;
+use crate::check::history::{FaultOutcome, Head, Line};
+use crate::check::report::{self, Judgement, RunSummary};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::network::Network;
 use crate::harness::process::{Group, Plan};
+use crate::harness::rng::Rng;
 
 /// How long the cluster is left alone between two.
-const CALM: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(5));
+const FAULT_GAP: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(5));
 /// How long the cluster may take to form, and to serve everywhere again once all faults are over.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(90);
 /// Each node has a host of its own, since its namespace stands for one; snapshots come often, so that they meet faults.
@@ -61,7 +61,7 @@ pub(super) struct Setup {
 /// What a run came to.
 #[derive(Debug)]
 pub(super) struct Report {
-    pub(super) end: End,
+    pub(super) end: RunStatus,
     /// The last lines: result, figures, reasons.
     pub(super) lines: Vec<String>,
 }
@@ -78,47 +78,47 @@ pub(super) async fn run(
     let abilities = Abilities::probe(missing);
     if let Some(reason) = abilities.missing(setup.family) {
         let lines = vec![format!("left out: {}: {reason}", setup.family)];
-        return Ok(Report { end: End::LeftOut, lines });
+        return Ok(Report { end: RunStatus::Skipped, lines });
     }
-    let mut chance = Chance::new(setup.rng_seed);
-    let folder = folder(setup, &chance);
+    let mut rng = Rng::new(setup.rng_seed);
+    let folder = output_dir(setup, &rng);
     std::fs::create_dir_all(&folder)?;
     let config = CONFIG.replace("{nodes}", &setup.nodes.to_string());
     let config = if setup.audits_logs { config.replace("256 KiB", "2 GiB") } else { config };
     let group = Group::new(Plan { network, durable: setup.is_durable, config })?;
     let slots: Vec<usize> = (1..=setup.nodes).collect();
-    let rng_seed = chance.rng_seed();
-    let mut field = Field::new(group, slots.clone(), chance.branch(), abilities);
+    let rng_seed = rng.rng_seed();
+    let mut field = FaultEnv::new(group, slots.clone(), rng.fork(), abilities);
     if setup.has_embedded {
         let program = (std::env::current_exe()?, EMBEDDED.to_owned());
-        field.group.own(setup.nodes).program = Some(program);
+        field.group.overrides_mut(setup.nodes).program = Some(program);
     }
     let mut nemesis = Nemesis::new(setup.family);
     if let Err(failure) = form(setup, &mut nemesis, &mut field).await {
         let kept = field.group.keep().display().to_string();
         return Err(failure.during(format!("forming the cluster; logs are kept in {kept}")));
     }
-    let book = Arc::new(Book::new());
-    book.recorder.to_file(&folder.join("history.jsonl"))?;
-    book.recorder.record(Line::Head(head(setup, rng_seed)));
-    let bench = Bench { book, sum: Arc::default(), gate: Arc::new(Semaphore::new(1)) };
+    let journal = Arc::new(Journal::new());
+    journal.recorder.to_file(&folder.join("history.jsonl"))?;
+    journal.recorder.record(Line::Head(head(setup, rng_seed)));
+    let checker = KeyChecker { journal, sum: Arc::default(), permits: Arc::new(Semaphore::new(1)) };
     let mut run =
-        Run { setup, chance, nemesis, field, bench, reasons: Vec::new(), samples: Samples::new() };
-    let elapsed = run.all().await;
+        Run { setup, rng, nemesis, field, checker, reasons: Vec::new(), samples: Samples::new() };
+    let elapsed = run.execute().await;
     run.conclude(&folder, elapsed)
 }
 
 /// Where the history goes.
-fn folder(setup: &Setup, chance: &Chance) -> PathBuf {
+fn output_dir(setup: &Setup, rng: &Rng) -> PathBuf {
     setup.out.clone().unwrap_or_else(|| {
         // Process ids are no help: in a namespace of its own each run has the same.
-        let (seed, now) = (chance.rng_seed(), Clock::system().now().as_millis());
+        let (seed, now) = (rng.rng_seed(), Clock::system().now().as_millis());
         let name = format!("jepsen-{}-{}-{seed}-{now}", setup.family, setup.nodes);
         std::env::temp_dir().join(name)
     })
 }
 
-async fn form(setup: &Setup, nemesis: &mut Nemesis, field: &mut Field) -> Outcome {
+async fn form(setup: &Setup, nemesis: &mut Nemesis, field: &mut FaultEnv) -> Outcome {
     nemesis.prepare(field).await?;
     field.group.start(&field.slots.clone()).await?;
     field.group.settle(setup.nodes, SETTLE_DEADLINE).await
@@ -138,10 +138,10 @@ fn head(setup: &Setup, rng_seed: u64) -> Head {
 
 struct Run<'a> {
     setup: &'a Setup,
-    chance: Chance,
+    rng: Rng,
     nemesis: Nemesis,
-    field: Field,
-    bench: Bench,
+    field: FaultEnv,
+    checker: KeyChecker,
     /// Why the run is to be rejected.
     reasons: Vec<String>,
     samples: Samples,
@@ -149,23 +149,23 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Everything between the forming of the cluster and the verdict; gives how long clients were at work.
-    async fn all(&mut self) -> Duration {
+    async fn execute(&mut self) -> Duration {
         let stop = Arc::new(AtomicBool::new(false));
-        let book = Arc::clone(&self.bench.book);
-        let (endpoints, diary) = (self.field.group.endpoints(), self.field.group.diary());
-        let fault = scene::Fault::default();
-        let watching = scene::watch(&book, endpoints.clone(), diary, fault.clone(), &stop);
+        let journal = Arc::clone(&self.checker.journal);
+        let (endpoints, events) = (self.field.group.endpoints(), self.field.group.process_log());
+        let fault = monitor::FaultStatus::default();
+        let monitor = monitor::watch(&journal, endpoints.clone(), events, fault.clone(), &stop);
         let Setup { workloads, rate, .. } = self.setup;
-        let sampling = samples::start(&book, &self.field.group, &self.field.slots, &stop);
-        let wanted = Wanted { workloads, rate: *rate, slots: &self.field.slots.clone() };
-        let mut load = Load::start(&wanted, &self.bench, &endpoints, &mut self.chance);
-        let begun = Instant::now();
-        if let Err(failure) = self.trouble(begun + self.setup.time, &fault).await {
+        let sampler = samples::start(&journal, &self.field.group, &self.field.slots, &stop);
+        let config = LoadConfig { workloads, rate: *rate, slots: &self.field.slots.clone() };
+        let mut load = Load::start(&config, &self.checker, &endpoints, &mut self.rng);
+        let start = Instant::now();
+        if let Err(failure) = self.inject_faults(start + self.setup.time, &fault).await {
             self.reasons.push(format!("the nemesis: {failure}"));
         }
-        let elapsed = begun.elapsed();
+        let elapsed = start.elapsed();
         fault.set("the end");
-        if let Err(failure) = load.stop_asking().await {
+        if let Err(failure) = load.stop_clients().await {
             self.reasons.push(failure.to_string());
         }
         let result = self.last_phase(&load).await;
@@ -176,21 +176,21 @@ impl Run<'_> {
             self.reasons.push(failure.to_string());
         }
         stop.store(true, Ordering::Relaxed);
-        if watching.await.is_err() {
+        if monitor.await.is_err() {
             self.reasons.push("the watcher broke".to_owned());
         }
-        match sampling.await {
+        match sampler.await {
             Ok(samples) => self.samples = samples,
             Err(error) => self.reasons.push(format!("the samples broke: {error}")),
         }
         if self.setup.audits_logs
-            && let Err(failure) = audit::logs(&mut self.field.group, &book.live_keys()).await
+            && let Err(failure) = audit::logs(&mut self.field.group, &journal.live_keys()).await
         {
             self.reasons.push(format!("the audit of the logs: {failure}"));
         }
-        for key in book.live_keys() {
-            match Workload::of(&key) {
-                Some(workload) => self.bench.judge(workload, key).await,
+        for key in journal.live_keys() {
+            match Workload::from_key(&key) {
+                Some(workload) => self.checker.check(workload, key).await,
                 None => self.reasons.push(format!("nobody knows the key {key}")),
             }
         }
@@ -198,11 +198,11 @@ impl Run<'_> {
     }
 
     /// Does one fault after the other until `until`, and leaves none.
-    async fn trouble(&mut self, until: Instant, shown: &scene::Fault) -> Outcome {
+    async fn inject_faults(&mut self, until: Instant, status: &monitor::FaultStatus) -> Outcome {
         let result = loop {
-            let calm = self.field.chance.between(CALM.0, CALM.1);
-            shown.set("calm");
-            let wait = calm.min(until.saturating_duration_since(Instant::now()));
+            let gap = self.field.rng.between(FAULT_GAP.0, FAULT_GAP.1);
+            status.set("calm");
+            let wait = gap.min(until.saturating_duration_since(Instant::now()));
             sleep(wait).await;
             if Instant::now() >= until {
                 break Ok(());
@@ -210,20 +210,20 @@ impl Run<'_> {
             if self.setup.family == Family::None {
                 continue;
             }
-            let at = self.bench.book.now();
+            let at = self.checker.journal.now();
             // Told before it is there, for keys are judged while it comes about.
-            let coming = Fault::indeterminate(self.setup.family, "on its way", "");
-            self.record(at, None, &coming);
+            let pending = Fault::indeterminate(self.setup.family, "on its way", "");
+            self.record(at, None, &pending);
             let fault = self.nemesis.install(&mut self.field).await;
-            shown.set(fault.to_string());
+            status.set(fault.to_string());
             self.record(at, None, &fault);
-            self.record(at, Some(self.bench.book.now()), &coming);
-            let (least, most) = self.setup.family.lasts();
-            let harm = self.field.chance.between(least, most);
-            let held = self.nemesis.hold(&mut self.field, harm).await;
-            shown.set(format!("healing: {fault}"));
+            self.record(at, Some(self.checker.journal.now()), &pending);
+            let (min, max) = self.setup.family.duration_range();
+            let duration = self.field.rng.between(min, max);
+            let held = self.nemesis.hold(&mut self.field, duration).await;
+            status.set(format!("healing: {fault}"));
             let healed = self.nemesis.heal(&mut self.field).await;
-            self.record(at, Some(self.bench.book.now()), &fault);
+            self.record(at, Some(self.checker.journal.now()), &fault);
             if let Err(failure) = held.and(healed) {
                 break Err(failure.during(fault));
             }
@@ -233,106 +233,122 @@ impl Run<'_> {
     }
 
     fn record(&self, at: u64, until: Option<u64>, fault: &Fault) {
-        let (outcome, text) = match &fault.installed {
-            Installed::Installed(text) => (Installation::Installed, text),
-            Installed::Skipped(text) => (Installation::Skipped, text),
-            Installed::Indeterminate(text) => (Installation::Indeterminate, text),
+        let (outcome, text) = match &fault.status {
+            FaultStatus::Installed(text) => (FaultOutcome::Installed, text),
+            FaultStatus::Skipped(text) => (FaultOutcome::Skipped, text),
+            FaultStatus::Indeterminate(text) => (FaultOutcome::Indeterminate, text),
         };
         let family = format!("{}, {}", fault.family, fault.mode);
-        self.bench.book.aside(Line::Fault { at, until, family, text: text.clone(), outcome });
+        self.checker.journal.record_global(Line::Fault {
+            at,
+            until,
+            family,
+            text: text.clone(),
+            outcome,
+        });
     }
 
     async fn last_phase(&mut self, load: &Load) -> Outcome {
         self.field.group.settle(self.setup.nodes.min(5), SETTLE_DEADLINE).await?;
         let endpoints = self.field.group.open();
-        finals::read_all(&self.bench.book, &endpoints).await?;
-        let teams: Vec<_> = load.teams(Workload::PubSub).cloned().collect();
-        finals::publish_all(&self.bench.book, &endpoints, &teams).await
+        finals::read_all(&self.checker.journal, &endpoints).await?;
+        let pools: Vec<_> = load.pools(Workload::PubSub).cloned().collect();
+        finals::publish_all(&self.checker.journal, &endpoints, &pools).await
     }
 
     fn conclude(mut self, folder: &Path, elapsed: Duration) -> Outcome<Report> {
-        let book = &self.bench.book;
-        self.reasons.extend(book.troubles());
+        let journal = &self.checker.journal;
+        self.reasons.extend(journal.errors());
         let required = self.nemesis.required(self.setup.nodes);
         let missing = self.field.modes.missing(&required);
         let missing =
             if self.setup.is_brief && missing.len() < required.len() { vec![] } else { missing };
         self.reasons.extend(missing.into_iter().map(|mode| format!("never installed: {mode}")));
         self.reasons.extend(panics(self.field.group.folder())?);
-        if let Err(failure) = book.recorder.flush() {
+        if let Err(failure) = journal.recorder.flush() {
             self.reasons.push(failure.to_string());
         }
-        let (mut lines, grown) = samples::judge(&self.samples);
+        let (mut lines, leaks) = samples::check_growth(&self.samples);
         if self.setup.is_soak {
-            self.reasons.extend(grown);
+            self.reasons.extend(leaks);
         }
         let sum = std::mem::take(&mut *self.sum());
         let end = match () {
-            () if sum.found > 0 => End::Invalid,
-            () if sum.is_unknown => End::Unknown,
-            () if !self.reasons.is_empty() => End::Rejected,
-            () => End::Valid,
+            () if sum.finding_count > 0 => RunStatus::Invalid,
+            () if sum.is_unknown => RunStatus::Unknown,
+            () if !self.reasons.is_empty() => RunStatus::Rejected,
+            () => RunStatus::Valid,
         };
-        lines.extend(self.lines(&sum, end, elapsed));
-        if end == End::Valid && self.setup.out.is_none() {
+        lines.extend(self.summary_lines(&sum, end, elapsed));
+        if end == RunStatus::Valid && self.setup.out.is_none() {
             std::fs::remove_dir_all(folder)?;
         } else {
-            self.show(&sum, end, &lines, folder)?;
+            self.write_report(&sum, end, &lines, folder)?;
             lines.push(format!("history.jsonl and report.html are in {}", folder.display()));
         }
-        if end != End::Valid {
+        if end != RunStatus::Valid {
             lines.push(format!("logs and data are kept in {}", self.field.group.keep().display()));
         }
         Ok(Report { end, lines })
     }
 
     /// Writes the page on the run.
-    fn show(&self, sum: &Sum, end: End, lines: &[String], folder: &Path) -> Outcome {
+    fn write_report(
+        &self,
+        sum: &VerdictTotals,
+        end: RunStatus,
+        lines: &[String],
+        folder: &Path,
+    ) -> Outcome {
         let Setup { family, nodes, .. } = self.setup;
         let judgement = match end {
-            End::Valid => Judgement::Passed,
-            End::Invalid => Judgement::Broken,
-            End::Unknown | End::Rejected | End::LeftOut => Judgement::Unknown,
+            RunStatus::Valid => Judgement::Passed,
+            RunStatus::Invalid => Judgement::Broken,
+            RunStatus::Unknown | RunStatus::Rejected | RunStatus::Skipped => Judgement::Unknown,
         };
-        let mut about = About {
+        let mut summary = RunSummary {
             title: format!("{family}, {nodes} nodes"),
             command: std::env::args().collect::<Vec<_>>().join(" "),
             judgement,
             remarks: lines.to_vec(),
-            ..About::default()
+            ..RunSummary::default()
         };
-        sum.findings.iter().for_each(|text| about.found(text));
-        report::write_of_file(&folder.join("report.html"), &folder.join("history.jsonl"), &about)
+        sum.findings.iter().for_each(|text| summary.add_finding(text));
+        report::write_from_file(
+            &folder.join("report.html"),
+            &folder.join("history.jsonl"),
+            &summary,
+        )
     }
 
-    fn sum(&self) -> std::sync::MutexGuard<'_, Sum> {
-        let sum: &Mutex<Sum> = &self.bench.sum;
+    fn sum(&self) -> std::sync::MutexGuard<'_, VerdictTotals> {
+        let sum: &Mutex<VerdictTotals> = &self.checker.sum;
         sum.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lines(&self, sum: &Sum, end: End, elapsed: Duration) -> Vec<String> {
+    fn summary_lines(&self, sum: &VerdictTotals, end: RunStatus, elapsed: Duration) -> Vec<String> {
         let Setup { family, nodes, .. } = self.setup;
-        let book = &self.bench.book;
+        let journal = &self.checker.journal;
         let mut lines: Vec<String> =
             sum.findings.iter().map(|finding| format!("FOUND: {finding}")).collect();
-        if sum.found > 0 {
-            lines.push(format!("FOUND: {} findings in all", sum.found));
+        if sum.finding_count > 0 {
+            lines.push(format!("FOUND: {} findings in all", sum.finding_count));
         }
         lines.extend(self.reasons.iter().map(|reason| format!("REJECTED: {reason}")));
-        for (workload, counts) in book.by_workload() {
-            let each = counts.ok + counts.failed + counts.unknown;
+        for (workload, counts) in journal.by_workload() {
+            let total = counts.ok + counts.failed + counts.unknown;
             lines.push(format!(
-                "figure: {workload}: {each} operations, {} failed, {} unknown",
+                "figure: {workload}: {total} operations, {} failed, {} unknown",
                 counts.failed, counts.unknown
             ));
         }
         lines.push(format!(
             "figure: latency: half within {:.1} ms, 99 % within {:.1} ms, 99.9 % within {:.1} ms",
-            book.latency(500),
-            book.latency(990),
-            book.latency(999)
+            journal.latency(500),
+            journal.latency(990),
+            journal.latency(999)
         ));
-        let counts = book.counts();
+        let counts = journal.counts();
         let rate = counts.ok as f64 / elapsed.as_secs_f64().max(0.001);
         let faults = self.field.modes.to_string();
         let faults = if faults.is_empty() { "none".to_owned() } else { faults };
@@ -340,13 +356,13 @@ impl Run<'_> {
             "jepsen: {family} {nodes} nodes {:.1} min: {} operations ({}/{}/{}), {rate:.0} ops/s, faults: {faults}; \
              {} keys checked by {}: {}",
             elapsed.as_secs_f64() / 60.0,
-            counts.all(),
+            counts.total(),
             counts.ok,
             counts.failed,
             counts.unknown,
             sum.keys,
             sum.checkers(),
-            end.word()
+            end.label()
         ));
         lines
     }
@@ -354,7 +370,7 @@ impl Run<'_> {
 
 /// Gives each log of a node in which a thread panicked.
 fn panics(folder: &Path) -> Outcome<Vec<String>> {
-    let mut found = Vec::new();
+    let mut lines = Vec::new();
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
         if path.extension().is_none_or(|ending| ending != "log") {
@@ -362,10 +378,10 @@ fn panics(folder: &Path) -> Outcome<Vec<String>> {
         }
         let text = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
         let panic = text.lines().find(|line| line.contains("panicked at"));
-        found.extend(panic.map(|line| format!("{}: {line}", path.display())));
+        lines.extend(panic.map(|line| format!("{}: {line}", path.display())));
     }
-    found.sort();
-    Ok(found)
+    lines.sort();
+    Ok(lines)
 }
 
 impl From<Report> for std::process::ExitCode {

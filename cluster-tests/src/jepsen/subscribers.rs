@@ -12,44 +12,50 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::book::Book;
-use super::wire::{Told, Wire, words};
+use super::connection::{NodeConn, Response, words};
+use super::journal::Journal;
 use crate::check::history::{Line, LossCause, Nanos};
 use crate::harness::client::Arrival;
 use crate::harness::endpoint::Endpoint;
 use crate::harness::reply::Reply;
 
 /// How often a subscriber looks whether other channels are in use.
-const GLANCE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long it waits before it connects again.
-const PAUSE: Duration = Duration::from_millis(50);
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 /// Starts the one at the node in `slot`.
 pub(super) fn start(
     slot: usize,
-    book: &Arc<Book>,
+    journal: &Arc<Journal>,
     endpoints: watch::Receiver<Vec<Endpoint>>,
-    wanted: Vec<watch::Receiver<Vec<String>>>,
+    active: Vec<watch::Receiver<Vec<String>>>,
     stop: &Arc<AtomicBool>,
 ) -> JoinHandle<()> {
-    let (book, stop) = (Arc::clone(book), Arc::clone(stop));
+    let (journal, stop) = (Arc::clone(journal), Arc::clone(stop));
     tokio::spawn(async move {
         while !stop.load(Ordering::Relaxed) {
             let endpoint =
                 endpoints.borrow().iter().find(|endpoint| endpoint.slot == slot).cloned();
             let opened = match &endpoint {
-                Some(endpoint) => Wire::open(endpoint).await.ok(),
+                Some(endpoint) => NodeConn::open(endpoint).await.ok(),
                 None => None,
             };
-            if let Some(wire) = opened {
+            if let Some(conn) = opened {
                 let node = u8::try_from(slot).unwrap_or(u8::MAX);
-                let subscriber = book.client();
+                let subscriber = journal.next_client();
                 let channels = BTreeMap::new();
-                let own =
-                    Subscriber { node, subscriber, book: &book, wire, channels, last: book.now() };
-                own.listen(&wanted, &stop).await;
+                let listener = Subscriber {
+                    node,
+                    subscriber,
+                    journal: &journal,
+                    conn,
+                    channels,
+                    last_seen: journal.now(),
+                };
+                listener.listen(&active, &stop).await;
             }
-            sleep(PAUSE).await;
+            sleep(RECONNECT_DELAY).await;
         }
     })
 }
@@ -57,80 +63,82 @@ pub(super) fn start(
 /// What a channel is to a subscriber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    Asked(Nanos),
-    Listens,
-    GivenUp(Nanos),
+    Subscribing(Nanos),
+    Subscribed,
+    Unsubscribing(Nanos),
 }
 
 struct Subscriber<'a> {
     node: u8,
     subscriber: u32,
-    book: &'a Book,
-    wire: Wire,
+    journal: &'a Journal,
+    conn: NodeConn,
     channels: BTreeMap<String, State>,
     /// When the connection was last seen.
-    last: Nanos,
+    last_seen: Nanos,
 }
 
 impl Subscriber<'_> {
-    async fn listen(mut self, wanted: &[watch::Receiver<Vec<String>>], stop: &AtomicBool) {
+    async fn listen(mut self, active: &[watch::Receiver<Vec<String>>], stop: &AtomicBool) {
         let policy = words(&["QUORATE.SUBSCRIBER", "POLICY", "oldest"]);
-        if !matches!(self.wire.ask(policy, Duration::from_secs(2)).await, Told::Reply(_)) {
+        if !matches!(self.conn.call(policy, Duration::from_secs(2)).await, Response::Reply(_)) {
             return;
         }
         let mut is_open = true;
         while is_open && !stop.load(Ordering::Relaxed) {
             let channels: Vec<String> =
-                wanted.iter().flat_map(|keys| keys.borrow().clone()).collect();
+                active.iter().flat_map(|keys| keys.borrow().clone()).collect();
             is_open = self.reconcile(&channels).await;
             // All that is there is taken before the next look.
-            let mut patience = GLANCE;
+            let mut wait = POLL_INTERVAL;
             while is_open {
-                match self.wire.next(patience).await {
-                    Ok(Arrival::Reply(reply)) => self.take(&reply),
+                match self.conn.next(wait).await {
+                    Ok(Arrival::Reply(reply)) => self.handle_push(&reply),
                     Ok(Arrival::Nothing) => break,
                     Ok(Arrival::Closed) | Err(_) => is_open = false,
                 }
-                patience = Duration::from_millis(1);
+                wait = Duration::from_millis(1);
             }
         }
-        let (invoked, at) = (self.last, self.book.now());
+        let (invoked, at) = (self.last_seen, self.journal.now());
         let channels = std::mem::take(&mut self.channels);
         for (channel, state) in channels {
-            if !matches!(state, State::Asked(_)) {
-                self.unsubscribed(&channel, invoked, at);
+            if !matches!(state, State::Subscribing(_)) {
+                self.record_unsubscribe(&channel, invoked, at);
             }
         }
     }
 
-    async fn reconcile(&mut self, wanted: &[String]) -> bool {
-        let now = self.book.now();
+    async fn reconcile(&mut self, active: &[String]) -> bool {
+        let now = self.journal.now();
         let mut requests = Vec::new();
-        for channel in wanted {
+        for channel in active {
             if !self.channels.contains_key(channel) {
-                self.channels.insert(channel.clone(), State::Asked(now));
+                self.channels.insert(channel.clone(), State::Subscribing(now));
                 requests.push(("SUBSCRIBE", channel.clone()));
             }
         }
         for (channel, state) in &mut self.channels {
-            if *state == State::Listens && !wanted.contains(channel) {
-                *state = State::GivenUp(now);
+            if *state == State::Subscribed && !active.contains(channel) {
+                *state = State::Unsubscribing(now);
                 requests.push(("UNSUBSCRIBE", channel.clone()));
             }
         }
         for (word, channel) in requests {
-            if self.wire.send(&[word.as_bytes(), channel.as_bytes()]).await.is_err() {
+            if self.conn.send(&[word.as_bytes(), channel.as_bytes()]).await.is_err() {
                 return false;
             }
         }
         true
     }
 
-    fn take(&mut self, reply: &Reply) {
-        let at = self.book.now();
-        self.last = at;
+    fn handle_push(&mut self, reply: &Reply) {
+        let at = self.journal.now();
+        self.last_seen = at;
         let Reply::Push(items) = reply else {
-            return self.book.trouble(format!("a subscriber at n{} got {reply}", self.node));
+            return self
+                .journal
+                .record_error(format!("a subscriber at n{} got {reply}", self.node));
         };
         let text = |index: usize| {
             let bytes = items.get(index).and_then(Reply::bytes).unwrap_or_default();
@@ -143,36 +151,38 @@ impl Subscriber<'_> {
                 let pair = payload.split_once(':');
                 let pair = pair.and_then(|(one, two)| Some((one.parse().ok()?, two.parse().ok()?)));
                 let Some((publisher, number)) = pair else {
-                    return self.book.trouble(format!("n{node} delivers {payload} on {channel}"));
+                    return self
+                        .journal
+                        .record_error(format!("n{node} delivers {payload} on {channel}"));
                 };
                 let key = channel.clone();
-                let heard = Line::Heard { at, node, subscriber, channel, publisher, number };
-                self.book.on_key(&key, heard);
+                let line = Line::Heard { at, node, subscriber, channel, publisher, number };
+                self.journal.record_for_key(&key, line);
             }
             "subscribe" => {
                 let channel = text(1);
                 if let Some(state) = self.channels.get_mut(&channel)
-                    && let State::Asked(invoked) = *state
+                    && let State::Subscribing(invoked) = *state
                 {
-                    *state = State::Listens;
+                    *state = State::Subscribed;
                     let key = channel.clone();
                     let line = Line::Subscribed { invoked, at, node, subscriber, channel };
-                    self.book.on_key(&key, line);
+                    self.journal.record_for_key(&key, line);
                 }
             }
             "unsubscribe" => {
                 let channel = text(1);
-                if let Some(State::GivenUp(invoked)) = self.channels.remove(&channel) {
-                    self.unsubscribed(&channel, invoked, at);
+                if let Some(State::Unsubscribing(invoked)) = self.channels.remove(&channel) {
+                    self.record_unsubscribe(&channel, invoked, at);
                 }
             }
-            "quorate.lost" => self.lost(at, &text(1), &text(3), items.get(2)),
-            _ => self.book.trouble(format!("a subscriber at n{node} got {reply}")),
+            "quorate.lost" => self.record_loss(at, &text(1), &text(3), items.get(2)),
+            _ => self.journal.record_error(format!("a subscriber at n{node} got {reply}")),
         }
     }
 
-    fn lost(&self, at: Nanos, cause: &str, publisher: &str, count: Option<&Reply>) {
-        let cause = match (cause, self.book.slot_of(publisher)) {
+    fn record_loss(&self, at: Nanos, cause: &str, publisher: &str, count: Option<&Reply>) {
+        let cause = match (cause, self.journal.slot_of(publisher)) {
             ("slow", _) => LossCause::Slow,
             ("keyspace", _) => LossCause::Keyspace,
             (_, Some(slot)) => LossCause::Link(slot),
@@ -180,13 +190,13 @@ impl Subscriber<'_> {
         };
         let count = count.and_then(Reply::integer).and_then(|count| u64::try_from(count).ok());
         let (node, subscriber) = (self.node, self.subscriber);
-        self.book.aside(Line::Lost { at, node, subscriber, cause, count });
+        self.journal.record_global(Line::Lost { at, node, subscriber, cause, count });
     }
 
-    fn unsubscribed(&self, channel: &str, invoked: Nanos, at: Nanos) {
+    fn record_unsubscribe(&self, channel: &str, invoked: Nanos, at: Nanos) {
         let (node, subscriber) = (self.node, self.subscriber);
         let line =
             Line::Unsubscribed { invoked, at, node, subscriber, channel: channel.to_owned() };
-        self.book.on_key(channel, line);
+        self.journal.record_for_key(channel, line);
     }
 }

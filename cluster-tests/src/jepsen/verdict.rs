@@ -16,11 +16,11 @@ const FINDINGS_MAX: usize = 50;
 
 /// How a run ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum End {
+pub(super) enum RunStatus {
     /// Everything was as it should be.
     Valid,
     /// This machine cannot do what the family needs.
-    LeftOut,
+    Skipped,
     /// Something did not happen that should have, so that the run shows nothing.
     Rejected,
     /// A checker gave up.
@@ -29,12 +29,12 @@ pub(super) enum End {
     Invalid,
 }
 
-impl End {
+impl RunStatus {
     /// Its word in the result line.
-    pub(super) const fn word(self) -> &'static str {
+    pub(super) const fn label(self) -> &'static str {
         match self {
             Self::Valid => "valid",
-            Self::LeftOut => "left out",
+            Self::Skipped => "left out",
             Self::Rejected => "REJECTED",
             Self::Unknown => "unknown",
             Self::Invalid => "INVALID",
@@ -46,7 +46,7 @@ impl End {
         ExitCode::from(match self {
             Self::Valid => 0,
             Self::Invalid => 1,
-            Self::LeftOut => 3,
+            Self::Skipped => 3,
             Self::Rejected => 4,
             Self::Unknown => 5,
         })
@@ -54,14 +54,14 @@ impl End {
 }
 
 /// Judges the lines of one key.
-pub(super) fn of_key(_workload: Workload, lines: &[Line]) -> Verdict {
+pub(super) fn check_key(_workload: Workload, lines: &[Line]) -> Verdict {
     // Processes behind a Redis port tell no client that they had lost their session.
     check::check(lines, &Rules { sessions_are_told: false, ..Rules::default() })
 }
 
 /// All judgements of a run.
 #[derive(Debug, Default)]
-pub(super) struct Sum {
+pub(super) struct VerdictTotals {
     /// How many keys were judged.
     pub(super) keys: u64,
     /// How many operations or messages each checker has looked at.
@@ -69,12 +69,12 @@ pub(super) struct Sum {
     /// What is wrong or could not be decided.
     pub(super) findings: Vec<String>,
     /// How many findings there are.
-    pub(super) found: u64,
+    pub(super) finding_count: u64,
     /// Whether a checker gave up.
     pub(super) is_unknown: bool,
 }
 
-impl Sum {
+impl VerdictTotals {
     /// Adds the judgement of one key.
     pub(super) fn add(&mut self, verdict: Verdict) {
         self.keys += 1;
@@ -84,50 +84,52 @@ impl Sum {
         self.findings.extend(findings.take(room));
         self.is_unknown |= verdict.unknown;
         for (checker, count) in verdict.counts {
-            self.found += count.findings;
+            self.finding_count += count.findings;
             *self.checked.entry(checker.to_owned()).or_default() += count.operations;
         }
     }
 
     /// Says what was checked.
     pub(super) fn checkers(&self) -> String {
-        let each = self.checked.iter().map(|(checker, count)| format!("{checker} {count}"));
-        each.collect::<Vec<_>>().join(", ")
+        let parts = self.checked.iter().map(|(checker, count)| format!("{checker} {count}"));
+        parts.collect::<Vec<_>>().join(", ")
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::book::{Book, operation};
+    use super::super::journal::{Journal, operation};
     use super::*;
     use crate::check::history::{Answer, Call, Outcome as Known};
 
-    fn judged(read: Option<u64>) -> Sum {
-        let book = Book::new();
+    fn check_read(read: Option<u64>) -> VerdictTotals {
+        let book = Journal::new();
         let steps = [
             (1, Call::Write(7), (10, 20), Answer::None),
             (2, Call::Read, (30, 40), Answer::Value(read)),
         ];
         for (client, call, times, answer) in steps {
             let done = operation(client, 1, "register-1", call, times, Known::Ok(answer));
-            book.operation(Workload::Register, done);
+            book.record_op(Workload::Register, done);
         }
-        let mut sum = Sum::default();
-        sum.add(of_key(Workload::Register, &book.take(Workload::Register, "register-1")));
+        let mut sum = VerdictTotals::default();
+        sum.add(check_key(Workload::Register, &book.take(Workload::Register, "register-1")));
         assert!(book.live_keys().is_empty());
         sum
     }
 
     #[test]
-    fn a_stale_read_is_found_and_a_right_one_is_not() {
-        let sum = judged(Some(7));
-        assert_eq!((sum.keys, sum.found, sum.is_unknown), (1, 0, false));
-        assert!(judged(None).found > 0);
+    fn only_a_stale_read_is_reported() {
+        let sum = check_read(Some(7));
+        assert_eq!((sum.keys, sum.finding_count, sum.is_unknown), (1, 0, false));
+        assert!(check_read(None).finding_count > 0);
     }
 
     #[test]
-    fn of_several_ends_the_worst_counts() {
-        assert!(End::Invalid > End::Unknown && End::Unknown > End::Rejected);
-        assert!(End::Rejected > End::LeftOut && End::LeftOut > End::Valid);
+    fn results_are_ordered_by_severity() {
+        assert!(
+            RunStatus::Invalid > RunStatus::Unknown && RunStatus::Unknown > RunStatus::Rejected
+        );
+        assert!(RunStatus::Rejected > RunStatus::Skipped && RunStatus::Skipped > RunStatus::Valid);
     }
 }

@@ -7,8 +7,8 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::check::history::Call;
-use crate::harness::chance::Chance;
 use crate::harness::failure::Failure;
+use crate::harness::rng::Rng;
 
 /// How long keys with a deadline live at most.
 const TTL_MAX_MS: usize = 2500;
@@ -60,7 +60,7 @@ impl Workload {
     }
 
     /// Returns the workload of a key.
-    pub(super) fn of(key: &str) -> Option<Self> {
+    pub(super) fn from_key(key: &str) -> Option<Self> {
         key.split('-').next()?.parse().ok()
     }
 
@@ -81,7 +81,7 @@ impl Workload {
     }
 
     /// The read that shows all there is.
-    pub(super) const fn whole(self) -> Option<Call> {
+    pub(super) const fn full_read(self) -> Option<Call> {
         match self {
             Self::Register | Self::Expiry => Some(Call::Read),
             Self::Set => Some(Call::Members),
@@ -94,49 +94,54 @@ impl Workload {
     }
 
     /// Draws the next call on a key of which `recent` was seen last.
-    pub(super) fn draw(self, chance: &mut Chance, values: &Values, recent: Option<u64>) -> Call {
-        let at = chance.below(100);
+    pub(super) fn random_call(
+        self,
+        rng: &mut Rng,
+        values: &UniqueValues,
+        recent: Option<u64>,
+    ) -> Call {
+        let roll = rng.below(100);
         let known = || recent.unwrap_or(0);
-        let field = |chance: &mut Chance, count| u32::try_from(chance.below(count)).unwrap_or(0);
+        let field = |rng: &mut Rng, count| u32::try_from(rng.below(count)).unwrap_or(0);
         match self {
-            Self::Register => match at {
+            Self::Register => match roll {
                 0..40 => Call::Read,
                 40..65 => Call::Write(values.fresh()),
                 65..92 => Call::Cas { from: recent, to: values.fresh() },
                 _ => Call::Delete,
             },
-            Self::Set => match at {
+            Self::Set => match roll {
                 0..40 => Call::Add(values.fresh()),
                 40..55 => Call::Remove(known()),
                 55..75 => Call::Contains(known()),
                 _ => Call::Members,
             },
-            Self::Hash => match at {
-                0..35 => Call::FieldSet { field: field(chance, FIELDS), value: values.fresh() },
-                35..60 => Call::FieldGet(field(chance, FIELDS)),
-                60..70 => Call::FieldDelete(field(chance, FIELDS)),
+            Self::Hash => match roll {
+                0..35 => Call::FieldSet { field: field(rng, FIELDS), value: values.fresh() },
+                35..60 => Call::FieldGet(field(rng, FIELDS)),
+                60..70 => Call::FieldDelete(field(rng, FIELDS)),
                 _ => Call::Fields,
             },
-            Self::Counter => match at {
-                0..60 => Call::Increment(i64::from(field(chance, 9)) + 1),
+            Self::Counter => match roll {
+                0..60 => Call::Increment(i64::from(field(rng, 9)) + 1),
                 _ => Call::Count,
             },
-            Self::List => match at {
+            Self::List => match roll {
                 0..55 => Call::Append(values.fresh()),
                 _ => Call::Range,
             },
-            Self::Expiry => match at {
+            Self::Expiry => match roll {
                 0..25 => Call::WriteFor {
                     value: values.fresh(),
-                    ttl_ms: u64::try_from(50 + chance.below(TTL_MAX_MS)).unwrap_or(50),
+                    ttl_ms: u64::try_from(50 + rng.below(TTL_MAX_MS)).unwrap_or(50),
                 },
                 25..30 => Call::Write(values.fresh()),
                 30..38 => Call::Persist,
                 38..42 => Call::Delete,
                 _ => Call::Read,
             },
-            Self::Bound => match at {
-                0..45 => Call::Bind { field: field(chance, BOUND_FIELDS), value: values.fresh() },
+            Self::Bound => match roll {
+                0..45 => Call::Bind { field: field(rng, BOUND_FIELDS), value: values.fresh() },
                 _ => Call::BoundFields,
             },
             Self::PubSub => Call::Publish { number: values.fresh() },
@@ -155,16 +160,16 @@ impl FromStr for Workload {
 
     fn from_str(text: &str) -> Result<Self, Failure> {
         let names = || Self::ALL.map(Self::name).join(", ");
-        let found = Self::ALL.into_iter().find(|workload| workload.name() == text);
-        found.ok_or_else(|| Failure::new(format!("no workload '{text}'; there are {}", names())))
+        let matching = Self::ALL.into_iter().find(|workload| workload.name() == text);
+        matching.ok_or_else(|| Failure::new(format!("no workload '{text}'; there are {}", names())))
     }
 }
 
 /// Gives every value once.
 #[derive(Debug, Default)]
-pub(super) struct Values(AtomicU64);
+pub(super) struct UniqueValues(AtomicU64);
 
-impl Values {
+impl UniqueValues {
     /// Gives the next one; they grow, and begin with 1.
     pub(super) fn fresh(&self) -> u64 {
         self.0.fetch_add(1, Ordering::Relaxed) + 1
@@ -176,12 +181,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_read_back_and_values_are_unique() {
+    fn names_round_trip_and_values_are_unique() {
         for workload in Workload::ALL {
             assert_eq!(workload.name().parse(), Ok(workload));
         }
         assert!("strings".parse::<Workload>().is_err());
-        let values = Values::default();
+        let values = UniqueValues::default();
         assert_eq!((values.fresh(), values.fresh()), (1, 2));
     }
 }

@@ -21,29 +21,29 @@ use crate::harness::network::Network;
 #[derive(Debug, clap::Subcommand)]
 pub enum Scenario {
     /// Kills or cuts off the leader under load, and measures how long no write is answered
-    Failover(failover::Line),
+    Failover(failover::FailoverArgs),
     /// Lets the leader leave on purpose, and measures the same
-    Leaves(leaves::Line),
+    Leaves(leaves::LeavesArgs),
     /// Restarts each node in turn under load
-    Rolling(rolling::Line),
+    Rolling(rolling::RollingArgs),
     /// Kills one process of two and three of five; the others must go on
-    Survivor(survivor::Line),
+    Survivor(survivor::SurvivorArgs),
     /// Grows and shrinks a fleet while nodes are killed
-    Fleet(fleet::Line),
+    Fleet(fleet::FleetArgs),
     /// Upgrades a fleet of the last release, rolls it back, and changes its settings
-    Upgrade(upgrade::Line),
+    Upgrade(upgrade::UpgradeArgs),
     /// Kills and stops processes with bound state, which must go and come back in one step
-    Bound(bound::Line),
+    Bound(bound::BoundArgs),
     /// Kills durable nodes all at once, damages their files, fills their disk and cuts their power
-    Durable(durable::Line),
+    Durable(durable::DurableArgs),
     /// Starts, kills and restarts processes that find each other on this machine
-    Rendezvous(rendezvous::Line),
+    Rendezvous(rendezvous::RendezvousArgs),
     /// Subscribes at one node and at once publishes at another, again and again
-    Rounds(rounds::Line),
+    Rounds(rounds::RoundsArgs),
     /// Checks that a busy channel sends little to nodes without a listener
-    Traffic(traffic::Line),
+    Traffic(traffic::TrafficArgs),
     /// Checks that a subscriber which reads nothing does not hold up the others
-    Slow(slow::Line),
+    Slow(slow::SlowArgs),
 }
 
 impl Scenario {
@@ -52,7 +52,7 @@ impl Scenario {
     #[expect(clippy::wildcard_enum_match_arm, reason = "most scenarios run on loopback")]
     pub const fn needs_network(&self) -> Option<&'static str> {
         match self {
-            Self::Failover(line) if line.isolations > 0 => Some("isolations of the leader"),
+            Self::Failover(args) if args.isolations > 0 => Some("isolations of the leader"),
             Self::Traffic(_) => Some("bytes on the wire between each two nodes"),
             _ => None,
         }
@@ -65,18 +65,18 @@ impl Scenario {
     pub async fn run(&self, network: Option<Network>) -> Outcome<ExitCode> {
         let passed = |()| ExitCode::SUCCESS;
         match self {
-            Self::Failover(line) => failover::run(line, network).await,
-            Self::Leaves(line) => leaves::run(line).await.map(passed),
-            Self::Rolling(line) => rolling::run(line).await.map(passed),
-            Self::Survivor(line) => Ok(survivor::run(line).await),
-            Self::Fleet(line) => fleet::run(line).await.map(passed),
-            Self::Upgrade(line) => upgrade::run(line).await.map(passed),
-            Self::Bound(line) => bound::run(line).await,
-            Self::Durable(line) => durable::run(line).await,
-            Self::Rendezvous(line) => rendezvous::run(line).await,
-            Self::Rounds(line) => rounds::run(line).await.map(passed),
-            Self::Traffic(line) => traffic::run(line, network).await.map(passed),
-            Self::Slow(line) => slow::run(line).await,
+            Self::Failover(args) => failover::run(args, network).await,
+            Self::Leaves(args) => leaves::run(args).await.map(passed),
+            Self::Rolling(args) => rolling::run(args).await.map(passed),
+            Self::Survivor(args) => Ok(survivor::run(args).await),
+            Self::Fleet(args) => fleet::run(args).await.map(passed),
+            Self::Upgrade(args) => upgrade::run(args).await.map(passed),
+            Self::Bound(args) => bound::run(args).await,
+            Self::Durable(args) => durable::run(args).await,
+            Self::Rendezvous(args) => rendezvous::run(args).await,
+            Self::Rounds(args) => rounds::run(args).await.map(passed),
+            Self::Traffic(args) => traffic::run(args, network).await.map(passed),
+            Self::Slow(args) => slow::run(args).await,
         }
     }
 }

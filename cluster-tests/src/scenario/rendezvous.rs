@@ -22,7 +22,7 @@ use crate::harness::reply::Reply;
 
 /// The command line.
 #[derive(Debug, Args)]
-pub struct Line {
+pub struct RendezvousArgs {
     /// How many rounds of each kind
     #[arg(long, default_value_t = 5)]
     rounds: usize,
@@ -34,14 +34,14 @@ pub struct Line {
 /// What one round has shown.
 #[derive(Debug, Clone)]
 pub struct Round {
-    what: String,
+    summary: String,
     /// From the start of the processes until the last one is ready.
     ready: Duration,
 }
 
 impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, one cluster after {}", self.what, figures::text(self.ready))
+        write!(f, "{}, one cluster after {}", self.summary, figures::text(self.ready))
     }
 }
 
@@ -49,18 +49,18 @@ impl fmt::Display for Round {
 ///
 /// # Errors
 /// When the harness itself fails.
-pub async fn run(line: &Line) -> Outcome<ExitCode> {
-    let count = line.processes.max(2);
+pub async fn run(args: &RendezvousArgs) -> Outcome<ExitCode> {
+    let count = args.processes.max(2);
     let mut failed = 0;
-    let rounds = figures::rounds("started at once", line.rounds, async |number| {
-        at_once_and_again(count, number).await
+    let rounds = figures::rounds("started at once", args.rounds, async |number| {
+        start_and_restart(count, number).await
     })
     .await;
     rounds.figure(&format!("until {count} processes that start at once are ready"), |round| {
         Some(round.ready)
     });
     failed += rounds.failed;
-    let rounds = figures::rounds("the first one killed", line.rounds, async |number| {
+    let rounds = figures::rounds("the first one killed", args.rounds, async |number| {
         first_killed(count, number).await
     })
     .await;
@@ -68,21 +68,23 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         Some(round.ready)
     });
     failed += rounds.failed;
-    let rounds =
-        figures::rounds("one of two killed", line.rounds, async |number| pair(number).await).await;
+    let rounds = figures::rounds("one of two killed", args.rounds, async |number| {
+        kill_one_of_two(number).await
+    })
+    .await;
     rounds.figure("until a third process is ready beside the survivor", |round| Some(round.ready));
-    Ok(figures::exit(failed + rounds.failed))
+    Ok(figures::exit_code(failed + rounds.failed))
 }
 
 /// Processes that meet in a folder of their own.
-struct Meeting {
+struct LocalCluster {
     program: PathBuf,
     folder: TempDir,
     started: usize,
     nodes: Vec<Node>,
 }
 
-impl Meeting {
+impl LocalCluster {
     fn new() -> Outcome<Self> {
         let folder = tempfile::tempdir()?;
         Ok(Self { program: binary()?, folder, started: 0, nodes: Vec::new() })
@@ -93,7 +95,7 @@ impl Meeting {
         self.started += 1;
         let options = NodeOptions {
             name: format!("p{}", self.started),
-            more: ["--rendezvous", "game"].map(Into::into).to_vec(),
+            extra_args: ["--rendezvous", "game"].map(Into::into).to_vec(),
             ..NodeOptions::default()
         };
         let mut command = Command::new(&self.program);
@@ -104,53 +106,53 @@ impl Meeting {
 
     /// Starts `count` processes at the same moment and waits until all are ready; tells how long that took.
     async fn start(&mut self, count: usize) -> Outcome<Duration> {
-        let began = Instant::now();
+        let start = Instant::now();
         let processes: Vec<_> = (0..count).map(|_| self.spawn()).collect::<Outcome<_>>()?;
-        self.ready(processes).await?;
-        Ok(began.elapsed())
+        self.await_ready(processes).await?;
+        Ok(start.elapsed())
     }
 
-    async fn ready(&mut self, processes: Vec<Process>) -> Outcome {
+    async fn await_ready(&mut self, processes: Vec<Process>) -> Outcome {
         for process in processes {
             self.nodes.push(Node::ready(process, FORM_DEADLINE).await?);
         }
         Ok(())
     }
 
-    async fn write(&self) -> Outcome {
+    async fn write_marker(&self) -> Outcome {
         let Some(node) = self.nodes.first() else { return Err(Failure::new("no node")) };
         node.client().await?.ask("SET kept yes").await?;
         Ok(())
     }
 
     /// Sees that every process has what [`Meeting::write`] wrote.
-    async fn has_written(&self) -> Outcome {
+    async fn check_marker(&self) -> Outcome {
         for node in &self.nodes {
-            let kept = node.client().await?.ask("GET kept").await?;
-            if kept != Reply::Bulk(b"yes".to_vec()) {
-                return Err(self.with_logs(Failure::new(format!("what was written is {kept}"))));
+            let value = node.client().await?.ask("GET kept").await?;
+            if value != Reply::Bulk(b"yes".to_vec()) {
+                return Err(self.with_logs(Failure::new(format!("what was written is {value}"))));
             }
         }
         Ok(())
     }
 
     /// Kills the process at `place` and forgets it.
-    fn kill(&mut self, place: usize) -> Outcome {
-        self.nodes.remove(place).process.signal(Signal::Kill)
+    fn kill(&mut self, index: usize) -> Outcome {
+        self.nodes.remove(index).process.signal(Signal::Kill)
     }
 
     /// Checks that all are in one cluster, which knows of all and of no other node, and that what
     /// one has written all others read.
-    async fn is_one(&self) -> Outcome {
+    async fn check_converged(&self) -> Outcome {
         let checked = wait_for("one cluster", FORM_DEADLINE, || async {
             let mut formations = Vec::new();
             for node in &self.nodes {
                 let status = node.status().await?;
-                let told = |at: &str| status.pointer(at).cloned().unwrap_or(Value::Null);
-                if told("/node/state") != "ready" || told("/sessions") != self.nodes.len() {
+                let get = |path: &str| status.pointer(path).cloned().unwrap_or(Value::Null);
+                if get("/node/state") != "ready" || get("/sessions") != self.nodes.len() {
                     return Err(Failure::new(format!("not one cluster yet: {status}")));
                 }
-                formations.push(told("/cluster/formation"));
+                formations.push(get("/cluster/formation"));
             }
             formations.dedup();
             if formations.len() == 1 && formations.iter().all(Value::is_string) {
@@ -172,7 +174,7 @@ impl Meeting {
     }
 
     /// Waits until every process knows of `count` voters.
-    async fn votes(&self, count: usize) -> Outcome {
+    async fn await_voters(&self, count: usize) -> Outcome {
         wait_for("the voters", FORM_DEADLINE, || async {
             for node in &self.nodes {
                 let status = node.status().await?;
@@ -187,7 +189,7 @@ impl Meeting {
     }
 
     fn with_logs(&self, failure: Failure) -> Failure {
-        let logs: Vec<String> = self.nodes.iter().map(|node| node.process.log_end()).collect();
+        let logs: Vec<String> = self.nodes.iter().map(|node| node.process.log_tail()).collect();
         Failure::new(format!("{failure}\n{}", logs.join("\n")))
     }
 }
@@ -196,27 +198,27 @@ impl Meeting {
 ///
 /// # Errors
 /// When they are not in one cluster, each time, or have lost a write.
-pub async fn at_once_and_again(count: usize, number: usize) -> Outcome<Round> {
-    let mut meeting = Meeting::new()?;
-    let ready = meeting.start(count).await?;
-    meeting.is_one().await?;
+pub async fn start_and_restart(count: usize, number: usize) -> Outcome<Round> {
+    let mut cluster = LocalCluster::new()?;
+    let ready = cluster.start(count).await?;
+    cluster.check_converged().await?;
     // Less than half, with or without the one that formed the cluster.
     let victims = number % (count / 2).max(1);
     for _ in 0..victims {
-        let place = number % meeting.nodes.len();
-        meeting.kill(place)?;
+        let index = number % cluster.nodes.len();
+        cluster.kill(index)?;
     }
-    meeting.start(victims).await?;
-    meeting.is_one().await?;
-    meeting.write().await?;
-    while !meeting.nodes.is_empty() {
-        meeting.kill(0)?;
+    cluster.start(victims).await?;
+    cluster.check_converged().await?;
+    cluster.write_marker().await?;
+    while !cluster.nodes.is_empty() {
+        cluster.kill(0)?;
     }
-    meeting.start(count).await?;
-    meeting.is_one().await?;
-    meeting.has_written().await?;
-    let what = format!("{count} at once, {victims} killed and started again, then all");
-    Ok(Round { what, ready })
+    cluster.start(count).await?;
+    cluster.check_converged().await?;
+    cluster.check_marker().await?;
+    let summary = format!("{count} at once, {victims} killed and started again, then all");
+    Ok(Round { summary, ready })
 }
 
 /// Kills the only process there is, while the others join through it.
@@ -224,34 +226,37 @@ pub async fn at_once_and_again(count: usize, number: usize) -> Outcome<Round> {
 /// # Errors
 /// When they are not in one cluster afterwards.
 pub async fn first_killed(count: usize, number: usize) -> Outcome<Round> {
-    let mut meeting = Meeting::new()?;
-    meeting.start(1).await?;
-    let began = Instant::now();
-    let others: Vec<_> = (1..count).map(|_| meeting.spawn()).collect::<Outcome<_>>()?;
+    let mut cluster = LocalCluster::new()?;
+    cluster.start(1).await?;
+    let start = Instant::now();
+    let others: Vec<_> = (1..count).map(|_| cluster.spawn()).collect::<Outcome<_>>()?;
     let pause = Duration::from_millis(100) * u32::try_from(number % 10).unwrap_or_default();
     sleep(pause).await;
-    meeting.kill(0)?;
-    meeting.ready(others).await?;
-    let ready = began.elapsed();
-    meeting.is_one().await?;
-    Ok(Round { what: format!("killed {} after {count} others began", figures::text(pause)), ready })
+    cluster.kill(0)?;
+    cluster.await_ready(others).await?;
+    let ready = start.elapsed();
+    cluster.check_converged().await?;
+    Ok(Round {
+        summary: format!("killed {} after {count} others began", figures::text(pause)),
+        ready,
+    })
 }
 
 /// Kills one of two processes; the other one goes on with what was written, and a third one joins it.
 ///
 /// # Errors
 /// When what was written is gone, or the two are not one cluster.
-pub async fn pair(number: usize) -> Outcome<Round> {
-    let mut meeting = Meeting::new()?;
-    meeting.start(2).await?;
-    meeting.is_one().await?;
+pub async fn kill_one_of_two(number: usize) -> Outcome<Round> {
+    let mut cluster = LocalCluster::new()?;
+    cluster.start(2).await?;
+    cluster.check_converged().await?;
     // Until both vote, what is acknowledged is with one of them alone.
-    meeting.votes(2).await?;
-    meeting.write().await?;
-    meeting.kill(number % 2)?;
-    let ready = meeting.start(1).await?;
-    meeting.is_one().await?;
-    meeting.has_written().await?;
-    let what = if number.is_multiple_of(2) { "the first killed" } else { "the second killed" };
-    Ok(Round { what: what.to_owned(), ready })
+    cluster.await_voters(2).await?;
+    cluster.write_marker().await?;
+    cluster.kill(number % 2)?;
+    let ready = cluster.start(1).await?;
+    cluster.check_converged().await?;
+    cluster.check_marker().await?;
+    let summary = if number.is_multiple_of(2) { "the first killed" } else { "the second killed" };
+    Ok(Round { summary: summary.to_owned(), ready })
 }

@@ -17,27 +17,27 @@ use crate::harness::client::{Client, encode};
 use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
-use crate::harness::heard::{self, Heard, hear, subscribe};
 use crate::harness::metrics::Counters;
 use crate::harness::network::{Cut, Network};
 use crate::harness::pace::Pace;
 use crate::harness::process::{Group, Plan};
-use crate::harness::whole::Whole;
+use crate::harness::pushes::{self, PubSubEvent, next_event, subscribe};
+use crate::harness::sequence::SequenceCheck;
 
 /// How long a cluster may take to settle.
-const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a message may take.
-const DEADLINE: Duration = Duration::from_secs(5);
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the cluster is left alone before and between measurements.
-const REST: Duration = Duration::from_secs(1);
+const PHASE_GAP: Duration = Duration::from_secs(1);
 /// The share of the flood that may go on after pruning, beside what flows anyway.
-const SHARE_MAX: f64 = 0.05;
+const RESIDUAL_MAX: f64 = 0.05;
 /// The publisher's node, that of the first listener, and that of a late one.
 const SLOTS: (usize, usize, usize) = (1, 2, 5);
 
 /// The command line.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Line {
+pub struct TrafficArgs {
     /// How many nodes
     #[arg(long, default_value_t = 8)]
     nodes: usize,
@@ -56,71 +56,72 @@ pub struct Line {
 ///
 /// # Errors
 /// When messages go on to nodes without a listener, or a listener misses one.
-pub async fn run(line: &Line, network: Option<Network>) -> Outcome {
-    if line.nodes < SLOTS.2 + 1 {
+pub async fn run(args: &TrafficArgs, network: Option<Network>) -> Outcome {
+    if args.nodes < SLOTS.2 + 1 {
         return Err(Failure::new(format!("at least {} nodes are needed", SLOTS.2 + 1)));
     }
     let mut group = Group::new(Plan { network, ..Plan::default() })?;
-    let result = phases(line, &mut group).await;
+    let result = run_phases(args, &mut group).await;
     group.with_logs(result)
 }
 
-async fn phases(line: &Line, group: &mut Group) -> Outcome {
-    group.start(&(1..=line.nodes).collect::<Vec<_>>()).await?;
-    group.settle(3, SETTLE_DEADLINE).await?;
+async fn run_phases(args: &TrafficArgs, group: &mut Group) -> Outcome {
+    group.start(&(1..=args.nodes).collect::<Vec<_>>()).await?;
+    group.settle(3, SETTLE_TIMEOUT).await?;
     if let Some(network) = group.network() {
-        network.count()?;
+        network.count_traffic()?;
     }
     let endpoint = |slot: usize| {
-        let found = group.open().into_iter().find(|endpoint| endpoint.slot == slot);
-        found.ok_or_else(|| Failure::new(format!("n{slot} is not there")))
+        let matching = group.open().into_iter().find(|endpoint| endpoint.slot == slot);
+        matching.ok_or_else(|| Failure::new(format!("n{slot} is not there")))
     };
     let (publisher, first, late) = (endpoint(SLOTS.0)?, endpoint(SLOTS.1)?, endpoint(SLOTS.2)?);
-    let meter = Meter { group, line };
-    sleep(REST).await;
+    let meter = Meter { group, args };
+    sleep(PHASE_GAP).await;
     let idle = meter.measure().await?;
 
-    let flood = Publisher::start(&publisher, line, Channels::Each).await?;
-    sleep(REST).await;
+    let flood = Publisher::start(&publisher, args, Channels::PerMessage).await?;
+    sleep(PHASE_GAP).await;
     let before = meter.measure().await?;
     flood.stop().await?;
-    sleep(REST).await;
+    sleep(PHASE_GAP).await;
 
     let listener = Listener::start(&first, &Arc::default()).await?;
     let since = meter.read().await?;
-    let busy = Publisher::start(&publisher, line, Channels::One).await?;
-    sleep(REST).await;
-    let settling = Reading::between(&since, &meter.read().await?);
+    let busy = Publisher::start(&publisher, args, Channels::Shared).await?;
+    sleep(PHASE_GAP).await;
+    let settling = Rates::between(&since, &meter.read().await?);
     let after = meter.measure().await?;
 
     let late = Listener::start(&late, &busy.sent).await?;
-    sleep(REST).await;
+    sleep(PHASE_GAP).await;
     let grafted = meter.measure().await?;
     let published = busy.stop().await?;
-    let heard = [(SLOTS.1, listener.end(published).await?), (SLOTS.2, late.end(published).await?)];
-    sleep(REST).await;
+    let checks =
+        [(SLOTS.1, listener.finish(published).await?), (SLOTS.2, late.finish(published).await?)];
+    sleep(PHASE_GAP).await;
 
-    let own = Listener::start(&publisher, &Arc::default()).await?;
-    let busy = Publisher::start(&publisher, line, Channels::One).await?;
-    sleep(REST).await;
+    let local = Listener::start(&publisher, &Arc::default()).await?;
+    let busy = Publisher::start(&publisher, args, Channels::Shared).await?;
+    sleep(PHASE_GAP).await;
     let alone = meter.measure().await?;
-    let heard_alone = own.end(busy.stop().await?).await?;
+    let local_check = local.finish(busy.stop().await?).await?;
 
     let silent = |except: &[usize]| -> Vec<usize> {
-        (1..=line.nodes).filter(|slot| *slot != SLOTS.0 && !except.contains(slot)).collect()
+        (1..=args.nodes).filter(|slot| *slot != SLOTS.0 && !except.contains(slot)).collect()
     };
     let others = silent(&[SLOTS.1]);
-    idle.tell("nobody publishes", &silent(&[]));
+    idle.print("nobody publishes", &silent(&[]));
     before
-        .tell("every message on a channel of its own, which nobody can have pruned", &silent(&[]));
-    settling.tell("the first second of one channel with a listener on n2", &others);
-    after.tell("one channel with a listener on n2, from then on", &others);
-    after.tell("the same, to the node with the listener", &[SLOTS.1]);
-    grafted.tell("the same after somebody subscribed on n5 too, to n5", &[SLOTS.2]);
-    alone.tell("one channel with a listener on the publisher's own node only", &silent(&[]));
+        .print("every message on a channel of its own, which nobody can have pruned", &silent(&[]));
+    settling.print("the first second of one channel with a listener on n2", &others);
+    after.print("one channel with a listener on n2, from then on", &others);
+    after.print("the same, to the node with the listener", &[SLOTS.1]);
+    grafted.print("the same after somebody subscribed on n5 too, to n5", &[SLOTS.2]);
+    alone.print("one channel with a listener on the publisher's own node only", &silent(&[]));
     let mut broken = 0;
-    for (slot, whole) in heard.iter().chain(&[(SLOTS.0, heard_alone)]) {
-        let Whole { received, broken: faults, .. } = whole;
+    for (slot, check) in checks.iter().chain(&[(SLOTS.0, local_check)]) {
+        let SequenceCheck { received, violations: faults, .. } = check;
         figures::figure(format!(
             "traffic: the listener on n{slot} heard {received} messages, from its confirmation on {} faults",
             faults.len()
@@ -131,90 +132,90 @@ async fn phases(line: &Line, group: &mut Group) -> Outcome {
     if broken > 0 {
         return Err(Failure::new(format!("{broken} messages did not come as they should")));
     }
-    let mut settled = settles("with a listener on n2", &others, &idle, &before, &after);
-    settled.extend(settles("with a listener on n1", &silent(&[]), &idle, &before, &alone));
-    settled.first().map_or(Ok(()), |text| Err(Failure::new(text)))
+    let mut errors = check_pruning("with a listener on n2", &others, &idle, &before, &after);
+    errors.extend(check_pruning("with a listener on n1", &silent(&[]), &idle, &before, &alone));
+    errors.first().map_or(Ok(()), |text| Err(Failure::new(text)))
 }
 
 /// Compares what goes on with the flood, and says where it is too much.
-fn settles(
-    what: &str,
+fn check_pruning(
+    label: &str,
     slots: &[usize],
-    idle: &Reading,
-    before: &Reading,
-    after: &Reading,
+    idle: &Rates,
+    before: &Rates,
+    after: &Rates,
 ) -> Vec<String> {
-    let mut wrong = Vec::new();
-    for (name, of) in
-        [("on the wire", Reading::wire as Of), ("on the peer stream", Reading::stream)]
+    let mut errors = Vec::new();
+    for (name, rate) in
+        [("on the wire", Rates::wire as RateGetter), ("on the peer stream", Rates::stream)]
     {
         let shares: Vec<(usize, f64)> = slots
             .iter()
             .filter_map(|slot| {
                 let (idle, before, after) =
-                    (of(idle, *slot)?, of(before, *slot)?, of(after, *slot)?);
+                    (rate(idle, *slot)?, rate(before, *slot)?, rate(after, *slot)?);
                 Some((*slot, (after - idle).max(0.0) / (before - idle).max(1.0)))
             })
             .collect();
-        let Some((slot, most)) = shares.iter().max_by(|a, b| a.1.total_cmp(&b.1)) else {
-            figures::left_out(format!(
+        let Some((slot, max)) = shares.iter().max_by(|a, b| a.1.total_cmp(&b.1)) else {
+            figures::skipped(format!(
                 "the share of the flood that is still sent {name}, because nobody counts it"
             ));
             continue;
         };
         figures::figure(format!(
-            "traffic: share of the flood that is still sent {name} {what}, beside what flows when nobody publishes: at most \
+            "traffic: share of the flood that is still sent {name} {label}, beside what flows when nobody publishes: at most \
              {:.2} % (to n{slot}), of {} nodes without a listener",
-            most * 100.0,
+            max * 100.0,
             shares.len()
         ));
-        if *most > SHARE_MAX {
-            wrong.push(format!(
-                "{:.1} % of the flood are still sent {name} to n{slot} {what}",
-                most * 100.0
+        if *max > RESIDUAL_MAX {
+            errors.push(format!(
+                "{:.1} % of the flood are still sent {name} to n{slot} {label}",
+                max * 100.0
             ));
         }
     }
-    wrong
+    errors
 }
 
-type Of = fn(&Reading, usize) -> Option<f64>;
+type RateGetter = fn(&Rates, usize) -> Option<f64>;
 
 /// Bytes a second.
 #[derive(Debug, Default)]
-struct Reading {
+struct Rates {
     /// From the publisher's node to each other one.
     wire: BTreeMap<usize, f64>,
     /// As the publisher's node counts them.
     streams: BTreeMap<usize, f64>,
     /// Over all nodes.
-    whole: Option<f64>,
+    total: Option<f64>,
 }
 
 /// Where the counters stand.
-struct Stand {
+struct ByteCounts {
     at: Instant,
     wire: Option<BTreeMap<Cut, u64>>,
     streams: BTreeMap<usize, u64>,
 }
 
-impl Reading {
-    fn between(one: &Stand, other: &Stand) -> Self {
-        let seconds = (other.at - one.at).as_secs_f64();
+impl Rates {
+    fn between(start: &ByteCounts, end: &ByteCounts) -> Self {
+        let seconds = (end.at - start.at).as_secs_f64();
         #[expect(clippy::cast_precision_loss, reason = "some megabytes")]
-        let rate = |one: u64, other: u64| other.saturating_sub(one) as f64 / seconds;
+        let rate = |from: u64, to: u64| to.saturating_sub(from) as f64 / seconds;
         let mut reading = Self::default();
-        if let (Some(before), Some(after)) = (&one.wire, &other.wire) {
+        if let (Some(before), Some(after)) = (&start.wire, &end.wire) {
             for (pair, bytes) in after {
                 let rate = rate(before.get(pair).copied().unwrap_or_default(), *bytes);
-                *reading.whole.get_or_insert(0.0) += rate;
+                *reading.total.get_or_insert(0.0) += rate;
                 if pair.0 == SLOTS.0 {
                     reading.wire.insert(pair.1, rate);
                 }
             }
         }
-        for (slot, bytes) in &other.streams {
-            let before = one.streams.get(slot).copied().unwrap_or_default();
+        for (slot, bytes) in &end.streams {
+            let before = start.streams.get(slot).copied().unwrap_or_default();
             reading.streams.insert(*slot, rate(before, *bytes));
         }
         reading
@@ -229,29 +230,29 @@ impl Reading {
     }
 
     /// Prints what went to `slots`.
-    fn tell(&self, what: &str, slots: &[usize]) {
-        let list = |of: Of| {
-            let mut rates: Vec<f64> = slots.iter().filter_map(|slot| of(self, *slot)).collect();
+    fn print(&self, label: &str, slots: &[usize]) {
+        let list = |rate: RateGetter| {
+            let mut rates: Vec<f64> = slots.iter().filter_map(|slot| rate(self, *slot)).collect();
             rates.sort_by(f64::total_cmp);
-            let (least, most) = (rates.first()?, rates.last()?);
-            let middle = rates.get(rates.len() / 2)?;
+            let (min, max) = (rates.first()?, rates.last()?);
+            let median = rates.get(rates.len() / 2)?;
             Some(match rates.len() {
-                1 => format!("{:.1} kB/s", most / 1e3),
+                1 => format!("{:.1} kB/s", max / 1e3),
                 count => format!(
                     "{:.1} to {:.1} kB/s, median {:.1}, to each of {count}",
-                    least / 1e3,
-                    most / 1e3,
-                    middle / 1e3
+                    min / 1e3,
+                    max / 1e3,
+                    median / 1e3
                 ),
             })
         };
         let wire = list(Self::wire).unwrap_or_else(|| "not measured".into());
         let stream = list(Self::stream).unwrap_or_else(|| "not counted".into());
-        let whole = self.whole.map_or_else(String::new, |whole| {
-            format!("; between all nodes {:.1} kB/s on the wire", whole / 1e3)
+        let total = self.total.map_or_else(String::new, |total| {
+            format!("; between all nodes {:.1} kB/s on the wire", total / 1e3)
         });
         figures::figure(format!(
-            "traffic: {what}: {wire} on the wire from n1, {stream} on its peer streams{whole}"
+            "traffic: {label}: {wire} on the wire from n1, {stream} on its peer streams{total}"
         ));
     }
 }
@@ -259,12 +260,12 @@ impl Reading {
 /// Reads all counters.
 struct Meter<'a> {
     group: &'a Group,
-    line: &'a Line,
+    args: &'a TrafficArgs,
 }
 
 impl Meter<'_> {
-    async fn read(&self) -> Outcome<Stand> {
-        let wire = self.group.network().map(Network::counted).transpose()?;
+    async fn read(&self) -> Outcome<ByteCounts> {
+        let wire = self.group.network().map(Network::traffic).transpose()?;
         let endpoints = self.group.open();
         let publisher: Vec<Endpoint> =
             endpoints.iter().filter(|endpoint| endpoint.slot == SLOTS.0).cloned().collect();
@@ -272,32 +273,32 @@ impl Meter<'_> {
         let slot = |id: &str| {
             endpoints.iter().find(|endpoint| endpoint.id == id).map(|endpoint| endpoint.slot)
         };
-        let streams = counters.by("quorate_lane_sent_bytes_total", "peer");
+        let streams = counters.by_label("quorate_lane_sent_bytes_total", "peer");
         let streams =
             streams.into_iter().filter_map(|(id, bytes)| Some((slot(&id)?, bytes))).collect();
-        Ok(Stand { at: Instant::now(), wire, streams })
+        Ok(ByteCounts { at: Instant::now(), wire, streams })
     }
 
-    async fn measure(&self) -> Outcome<Reading> {
+    async fn measure(&self) -> Outcome<Rates> {
         let before = self.read().await?;
-        sleep(Duration::from_secs_f64(self.line.time)).await;
-        Ok(Reading::between(&before, &self.read().await?))
+        sleep(Duration::from_secs_f64(self.args.time)).await;
+        Ok(Rates::between(&before, &self.read().await?))
     }
 }
 
 /// Where messages go.
 #[derive(Debug, Clone, Copy)]
 enum Channels {
-    One,
-    Each,
+    Shared,
+    PerMessage,
 }
 
 impl Channels {
     /// All names have one length.
     fn name(self, number: u64) -> String {
         match self {
-            Self::One => "busy:0000000000".into(),
-            Self::Each => format!("each:{number:010}"),
+            Self::Shared => "busy:0000000000".into(),
+            Self::PerMessage => format!("each:{number:010}"),
         }
     }
 }
@@ -310,13 +311,13 @@ struct Publisher {
 }
 
 impl Publisher {
-    async fn start(endpoint: &Endpoint, line: &Line, channels: Channels) -> Outcome<Self> {
-        let client = heard::open(endpoint).await?;
+    async fn start(endpoint: &Endpoint, args: &TrafficArgs, channels: Channels) -> Outcome<Self> {
+        let client = pushes::open(endpoint).await?;
         let (stop, stopped) = watch::channel(false);
         let sent = Arc::new(AtomicU64::new(0));
-        let (size, counted) = (line.size, Arc::clone(&sent));
+        let (size, counted) = (args.size, Arc::clone(&sent));
         #[expect(clippy::cast_precision_loss, reason = "some thousands")]
-        let pace = Pace::new(line.rate as f64);
+        let pace = Pace::new(args.rate as f64);
         let task = tokio::spawn(publish(client, channels, size, pace, counted, stopped));
         Ok(Self { sent, stop, task })
     }
@@ -339,7 +340,7 @@ async fn publish(
     sent: Arc<AtomicU64>,
     mut stopped: watch::Receiver<bool>,
 ) -> Outcome {
-    let mut owed = 0;
+    let mut in_flight = 0;
     loop {
         tokio::select! {
             due = pace.due(), if !*stopped.borrow() => {
@@ -351,19 +352,19 @@ async fn publish(
                     let name = channels.name(number);
                     batch.extend(encode(&[b"PUBLISH", name.as_bytes(), payload.as_bytes()]));
                 }
-                owed += due;
+                in_flight += due;
                 client.send(&batch).await?;
             }
-            heard = hear(&mut client, DEADLINE) => match heard? {
-                Heard::Reply(reply) if reply.integer().is_some() => owed -= 1,
-                other @ (Heard::Reply(_) | Heard::Message { .. } | Heard::Confirmed { .. } | Heard::Lost(_)
-                | Heard::Closed | Heard::Nothing) => {
+            event = next_event(&mut client, MESSAGE_TIMEOUT) => match event? {
+                PubSubEvent::Reply(reply) if reply.integer().is_some() => in_flight -= 1,
+                other @ (PubSubEvent::Reply(_) | PubSubEvent::Message { .. } | PubSubEvent::Confirmed { .. } | PubSubEvent::Lost(_)
+                | PubSubEvent::Closed | PubSubEvent::Nothing) => {
                     return Err(Failure::new(format!("PUBLISH gave {other:?}")));
                 }
             },
             _ = stopped.changed() => {}
         }
-        if *stopped.borrow() && owed == 0 {
+        if *stopped.borrow() && in_flight == 0 {
             return Ok(());
         }
     }
@@ -373,23 +374,23 @@ async fn publish(
 struct Listener {
     /// The last number that was published, once it is known.
     end: watch::Sender<Option<u64>>,
-    task: JoinHandle<Outcome<Whole>>,
+    task: JoinHandle<Outcome<SequenceCheck>>,
 }
 
 impl Listener {
     /// Subscribes, and returns when that is confirmed.
     async fn start(endpoint: &Endpoint, sent: &Arc<AtomicU64>) -> Outcome<Self> {
-        let mut client = heard::open(endpoint).await?;
+        let mut client = pushes::open(endpoint).await?;
         let mut early = Vec::new();
-        let name = Channels::One.name(0);
-        subscribe(&mut client, name.as_bytes(), |heard| early.push(heard)).await?;
-        let whole = Whole::new(sent.load(Ordering::Acquire));
-        let (end, ends) = watch::channel(None);
-        Ok(Self { end, task: tokio::spawn(listen(client, whole, early, ends)) })
+        let name = Channels::Shared.name(0);
+        subscribe(&mut client, name.as_bytes(), |event| early.push(event)).await?;
+        let check = SequenceCheck::new(sent.load(Ordering::Acquire));
+        let (end, end_rx) = watch::channel(None);
+        Ok(Self { end, task: tokio::spawn(listen(client, check, early, end_rx)) })
     }
 
     /// Waits until the last one has come, and gives what was heard.
-    async fn end(self, published: u64) -> Outcome<Whole> {
+    async fn finish(self, published: u64) -> Outcome<SequenceCheck> {
         self.end.send_replace(Some(published));
         self.task.await.map_err(|error| Failure::new(format!("a listener broke: {error}")))?
     }
@@ -397,43 +398,43 @@ impl Listener {
 
 async fn listen(
     mut client: Client,
-    mut whole: Whole,
-    early: Vec<Heard>,
-    mut ends: watch::Receiver<Option<u64>>,
-) -> Outcome<Whole> {
-    for heard in early {
-        take(&mut whole, heard)?;
+    mut check: SequenceCheck,
+    early: Vec<PubSubEvent>,
+    mut end_rx: watch::Receiver<Option<u64>>,
+) -> Outcome<SequenceCheck> {
+    for event in early {
+        record_event(&mut check, event)?;
     }
     let mut deadline = None;
     loop {
-        if let Some(published) = *ends.borrow_and_update() {
-            let until: Instant = *deadline.get_or_insert_with(|| Instant::now() + DEADLINE);
-            if whole.last() >= Some(published) || Instant::now() > until {
-                whole.end(published);
-                return Ok(whole);
+        if let Some(published) = *end_rx.borrow_and_update() {
+            let until: Instant = *deadline.get_or_insert_with(|| Instant::now() + MESSAGE_TIMEOUT);
+            if check.last() >= Some(published) || Instant::now() > until {
+                check.end(published);
+                return Ok(check);
             }
         }
         tokio::select! {
-            heard = hear(&mut client, DEADLINE) => take(&mut whole, heard?)?,
-            _ = ends.changed() => {}
+            event = next_event(&mut client, MESSAGE_TIMEOUT) => record_event(&mut check, event?)?,
+            _ = end_rx.changed() => {}
         }
     }
 }
 
-fn take(whole: &mut Whole, heard: Heard) -> Outcome {
-    match heard {
-        Heard::Message { payload, .. } => {
+fn record_event(check: &mut SequenceCheck, event: PubSubEvent) -> Outcome {
+    match event {
+        PubSubEvent::Message { payload, .. } => {
             let number = String::from_utf8_lossy(&payload).parse();
-            whole.received(number.map_err(|_| Failure::new("a message that is no number"))?);
+            check.received(number.map_err(|_| Failure::new("a message that is no number"))?);
             Ok(())
         }
         // Nothing may be lost here; what is missing must not be forgiven.
-        Heard::Lost(loss) => {
-            whole.broken.push(loss.to_string());
+        PubSubEvent::Lost(loss) => {
+            check.violations.push(loss.to_string());
             Ok(())
         }
-        Heard::Closed => Err(Failure::new("a listener was cut off")),
-        Heard::Confirmed { .. } | Heard::Reply(_) | Heard::Nothing => Ok(()),
+        PubSubEvent::Closed => Err(Failure::new("a listener was cut off")),
+        PubSubEvent::Confirmed { .. } | PubSubEvent::Reply(_) | PubSubEvent::Nothing => Ok(()),
     }
 }
 
@@ -441,28 +442,31 @@ fn take(whole: &mut Whole, heard: Heard) -> Outcome {
 mod tests {
     use super::*;
 
-    fn reading(rates: &[(usize, f64)]) -> Reading {
-        Reading { wire: rates.iter().copied().collect(), ..Reading::default() }
+    fn reading(rates: &[(usize, f64)]) -> Rates {
+        Rates { wire: rates.iter().copied().collect(), ..Rates::default() }
     }
 
     #[test]
-    fn what_goes_on_is_compared_with_the_flood() {
+    fn residual_traffic_is_compared_with_the_flood() {
         let (idle, before) =
             (reading(&[(3, 10.0), (4, 10.0)]), reading(&[(3, 1010.0), (4, 1010.0)]));
         let quiet = reading(&[(3, 12.0), (4, 59.0)]);
-        assert!(settles("", &[3, 4], &idle, &before, &quiet).is_empty());
+        assert!(check_pruning("", &[3, 4], &idle, &before, &quiet).is_empty());
         let loud = reading(&[(3, 12.0), (4, 61.0)]);
-        let wrong = settles("", &[3, 4], &idle, &before, &loud);
+        let errors = check_pruning("", &[3, 4], &idle, &before, &loud);
         assert!(
-            wrong.len() == 1
-                && wrong[0].starts_with("5.1 % of the flood are still sent on the wire to n4"),
-            "{wrong:?}"
+            errors.len() == 1
+                && errors[0].starts_with("5.1 % of the flood are still sent on the wire to n4"),
+            "{errors:?}"
         );
-        assert!(settles("", &[3, 4], &idle, &before, &before).len() == 1, "nothing was pruned");
+        assert!(
+            check_pruning("", &[3, 4], &idle, &before, &before).len() == 1,
+            "nothing was pruned"
+        );
     }
 
     #[test]
     fn both_kinds_of_channels_have_names_of_one_length() {
-        assert_eq!(Channels::One.name(7).len(), Channels::Each.name(7).len());
+        assert_eq!(Channels::Shared.name(7).len(), Channels::PerMessage.name(7).len());
     }
 }

@@ -12,7 +12,7 @@ use quorate::transport::Link;
 use super::fault::{Kind, Target};
 use super::setup::odds;
 use super::world::World;
-use crate::check::history::{Happening, Installation, Line, Nanos};
+use crate::check::history::{FaultOutcome, Line, Nanos, ProcessEvent};
 
 /// What a fault does as long as it is there.
 #[derive(Clone, Debug)]
@@ -38,12 +38,12 @@ enum Effect {
     /// A node is on this machine for a time.
     Guest(usize),
     /// Nothing that lasts.
-    Done,
+    OneShot,
 }
 
 /// A fault that is there.
 #[derive(Clone, Debug)]
-pub(super) struct Active {
+pub(super) struct ActiveFault {
     kind: Kind,
     since: Nanos,
     until: Duration,
@@ -55,35 +55,36 @@ impl World {
     /// Has a fault happen for `length`; tells whether it could.
     pub fn inject(&mut self, kind: Kind, target: Target, length: Duration) -> bool {
         let targets = self.targets(target);
-        let done =
-            if targets.is_empty() { None } else { self.attempt(kind, target, &targets, length) };
-        let since = self.ground.moment();
-        let Some((text, effect)) = done else {
+        let applied =
+            if targets.is_empty() { None } else { self.try_apply(kind, target, &targets, length) };
+        let since = self.ctx.stamp();
+        let Some((text, effect)) = applied else {
             *self.skipped.entry(kind.to_string()).or_default() += 1;
             return false;
         };
         *self.installed.entry(kind.to_string()).or_default() += 1;
-        self.note(format!("{kind}: {text}, for {length:?}"));
-        self.ground.record(Line::Fault {
+        self.log(format!("{kind}: {text}, for {length:?}"));
+        self.ctx.record(Line::Fault {
             at: since,
             until: None,
             family: kind.to_string(),
             text: text.clone(),
-            outcome: Installation::Installed,
+            outcome: FaultOutcome::Installed,
         });
-        self.active.push(Active { kind, since, until: self.now + length, text, effect });
+        self.active.push(ActiveFault { kind, since, until: self.now + length, text, effect });
         self.apply_network();
         true
     }
 
     /// Tells whether the disk of a machine is made to fail now.
-    pub(super) fn is_disk_spoilt(&self, number: usize) -> bool {
-        let spoils = |active: &Active| matches!(active.effect, Effect::Disk(of) if of == number);
-        self.active.iter().any(spoils)
+    pub(super) fn has_active_disk_fault(&self, number: usize) -> bool {
+        let affects =
+            |active: &ActiveFault| matches!(active.effect, Effect::Disk(host) if host == number);
+        self.active.iter().any(affects)
     }
 
     /// The links that are cut now, or flap.
-    pub(super) fn cuts_now(&self) -> Vec<(usize, usize)> {
+    pub(super) fn active_cuts(&self) -> Vec<(usize, usize)> {
         let cuts = self.active.iter().flat_map(|active| match &active.effect {
             Effect::Cuts(cuts) | Effect::Flaps(cuts, _) => &cuts[..],
             _ => &[],
@@ -93,7 +94,7 @@ impl World {
 
     /// How many faults are there.
     #[must_use]
-    pub fn faults_now(&self) -> usize {
+    pub fn active_fault_count(&self) -> usize {
         self.active.len()
     }
 
@@ -104,24 +105,24 @@ impl World {
         }
         self.apply_network();
         for number in 0..self.hosts.len() {
-            let soon = self.now + Duration::from_millis(self.chance.below(200) as u64);
-            let seat = &mut self.seats[number];
-            if seat.start_at.is_some() {
-                seat.start_at = Some(soon);
+            let soon = self.now + Duration::from_millis(self.rng.below(200) as u64);
+            let state = &mut self.states[number];
+            if state.start_at.is_some() {
+                state.start_at = Some(soon);
             }
             self.hosts[number].pause(false);
             self.hosts[number].rate = 1000;
             self.hosts[number].set_skew(0);
         }
-        self.note("all faults have ended");
+        self.log("all faults have ended");
     }
 
     /// Ends what is over, and goes on with what changes.
-    pub(super) fn tend_faults(&mut self) {
+    pub(super) fn tick_faults(&mut self) {
         let mut is_network_changed = false;
         for active in std::mem::take(&mut self.active) {
             let is_over = match &active.effect {
-                Effect::Rolling(left) => left.is_empty() || self.now > active.until,
+                Effect::Rolling(remaining) => remaining.is_empty() || self.now > active.until,
                 _ => self.now >= active.until,
             };
             if is_over {
@@ -131,50 +132,53 @@ impl World {
                 self.active.push(active);
             }
         }
-        let flaps = |active: &Active| match &active.effect {
+        let flaps = |active: &ActiveFault| match &active.effect {
             Effect::Flaps(_, period) => Some(*period),
             _ => None,
         };
-        let turns = |period: Duration| self.now.as_millis().is_multiple_of(period.as_millis());
-        is_network_changed |= self.active.iter().filter_map(flaps).any(turns);
+        let toggles = |period: Duration| self.now.as_millis().is_multiple_of(period.as_millis());
+        is_network_changed |= self.active.iter().filter_map(flaps).any(toggles);
         if is_network_changed {
             self.apply_network();
         }
-        self.strobe();
-        self.roll();
+        self.tick_strobes();
+        self.tick_rolling_restart();
     }
 
-    fn strobe(&self) {
+    fn tick_strobes(&self) {
         for active in &self.active {
-            if let Effect::Skewed(number, by, Some(period)) = active.effect {
+            if let Effect::Skewed(number, offset_ms, Some(period)) = active.effect {
                 let is_off = (self.now.as_millis() / period.as_millis()).is_multiple_of(2);
-                self.hosts[number].set_skew(if is_off { by } else { 0 });
+                self.hosts[number].set_skew(if is_off { offset_ms } else { 0 });
             }
         }
     }
 
     /// Has the next node of a rolling restart leave once all are there.
-    fn roll(&mut self) {
-        let rolls = |active: &Active| matches!(active.effect, Effect::Rolling(_));
-        let Some(place) = self.active.iter().position(rolls) else { return };
-        if self.seats.iter().any(|seat| seat.leaves_since.is_some()) || !self.is_whole() {
+    fn tick_rolling_restart(&mut self) {
+        let is_rolling = |active: &ActiveFault| matches!(active.effect, Effect::Rolling(_));
+        let Some(index) = self.active.iter().position(is_rolling) else { return };
+        if self.states.iter().any(|state| state.leaving_since.is_some()) || !self.all_ready() {
             return;
         }
-        let Some(Active { effect: Effect::Rolling(left), .. }) = self.active.get_mut(place) else {
+        let Some(ActiveFault { effect: Effect::Rolling(remaining), .. }) =
+            self.active.get_mut(index)
+        else {
             return;
         };
-        if let Some(next) = left.pop()
+        if let Some(next) = remaining.pop()
             && !self.leave(next, Duration::from_millis(300))
         {
-            self.note(format!("n{next} is left out of the rolling restart"));
+            self.log(format!("n{next} is left out of the rolling restart"));
         }
     }
 
     /// Has a node leave, and another come after it.
     fn leave(&mut self, number: usize, pause: Duration) -> bool {
         let host = &self.hosts[number];
-        let can = host.is_alive() && !host.is_paused() && self.seats[number].leaves_since.is_none();
-        if !can || !self.may_lose(&[number]) {
+        let can_leave =
+            host.is_alive() && !host.is_paused() && self.states[number].leaving_since.is_none();
+        if !can_leave || !self.may_lose(&[number]) {
             return false;
         }
         self.begin_leave(number, pause);
@@ -183,30 +187,30 @@ impl World {
 
     /// Has several leave at the same time, which loses nothing where others stay and can take over.
     fn leave_together(&mut self, numbers: &[usize], pause: Duration) -> Option<(String, Effect)> {
-        if !self.is_whole() || numbers.len() == self.seats.len() {
+        if !self.all_ready() || numbers.len() == self.states.len() {
             return None;
         }
         numbers.iter().for_each(|number| self.begin_leave(*number, pause));
-        Some((named(numbers), Effect::Done))
+        Some((host_names(numbers), Effect::OneShot))
     }
 
     pub(super) fn begin_leave(&mut self, number: usize, pause: Duration) {
         self.hosts[number].leave();
-        self.record_process(number, Happening::Left);
-        self.note(format!("n{number} leaves"));
-        let seat = &mut self.seats[number];
-        seat.leaves_since = Some(self.now);
-        seat.start_at = seat.is_wanted.then_some(self.now + pause);
+        self.record_process(number, ProcessEvent::Left);
+        self.log(format!("n{number} leaves"));
+        let state = &mut self.states[number];
+        state.leaving_since = Some(self.now);
+        state.start_at = state.should_run.then_some(self.now + pause);
     }
 
-    fn heal(&mut self, active: Active) {
-        let Active { kind, since, text, effect, .. } = active;
+    fn heal(&mut self, active: ActiveFault) {
+        let ActiveFault { kind, since, text, effect, .. } = active;
         match effect {
             Effect::Paused(numbers) | Effect::Frozen(numbers) => {
                 for number in numbers {
                     if self.hosts[number].is_paused() {
                         self.hosts[number].pause(false);
-                        self.record_process(number, Happening::Continued);
+                        self.record_process(number, ProcessEvent::Continued);
                     }
                 }
             }
@@ -220,22 +224,22 @@ impl World {
                 }
             }
             Effect::Guest(number) => {
-                self.seats[number].is_wanted = false;
+                self.states[number].should_run = false;
                 if !self.leave(number, Duration::ZERO) && self.may_lose(&[number]) {
                     self.kill(number, Survival::Everything, self.now);
-                    self.seats[number].id = None;
+                    self.states[number].id = None;
                 }
                 // One that may not go stays.
-                self.seats[number].is_wanted =
-                    self.seats[number].leaves_since.is_none() && self.hosts[number].is_alive();
+                self.states[number].should_run =
+                    self.states[number].leaving_since.is_none() && self.hosts[number].is_alive();
             }
             Effect::Cuts(_) | Effect::Flaps(..) | Effect::Links(..) | Effect::Rolling(_) => {}
-            Effect::Done => return,
+            Effect::OneShot => return,
         }
-        self.note(format!("{kind} has ended: {text}"));
-        let (outcome, until) = (Installation::Installed, Some(self.ground.moment()));
+        self.log(format!("{kind} has ended: {text}"));
+        let (outcome, until) = (FaultOutcome::Installed, Some(self.ctx.stamp()));
         let family = kind.to_string();
-        self.ground.record(Line::Fault { at: since, until, family, text, outcome });
+        self.ctx.record(Line::Fault { at: since, until, family, text, outcome });
     }
 
     /// Brings the network in line with the faults that are there.
@@ -270,27 +274,27 @@ impl World {
     /// The machines that a target means now, those with a process only.
     fn targets(&mut self, target: Target) -> Vec<usize> {
         let alive = |number: &usize| {
-            self.hosts[*number].is_alive() && self.seats[*number].leaves_since.is_none()
+            self.hosts[*number].is_alive() && self.states[*number].leaving_since.is_none()
         };
         let alive: Vec<usize> = (0..self.hosts.len()).filter(alive).collect();
         let leader = self.leader().filter(|number| alive.contains(number));
-        let with = |role: Role| -> Vec<usize> {
+        let with_role = |role: Role| -> Vec<usize> {
             let statuses = self.statuses().into_iter();
-            let fitting =
+            let matching =
                 statuses.filter(|(number, s)| s.raft.role == role && Some(*number) != leader);
-            fitting.map(|(number, _)| number).filter(|number| alive.contains(number)).collect()
+            matching.map(|(number, _)| number).filter(|number| alive.contains(number)).collect()
         };
-        let some = match target {
+        let by_role = match target {
             Target::Leader => leader.map(|leader| vec![leader]),
-            Target::Follower => Some(with(Role::Follower)).filter(|found| !found.is_empty()),
-            Target::Observer => Some(with(Role::Observer)).filter(|found| !found.is_empty()),
+            Target::Follower => Some(with_role(Role::Follower)).filter(|hosts| !hosts.is_empty()),
+            Target::Observer => Some(with_role(Role::Observer)).filter(|hosts| !hosts.is_empty()),
             Target::Voters => return self.voters(),
             Target::Machine(number) => {
                 return if number < self.hosts.len() { vec![number] } else { vec![] };
             }
             Target::One | Target::Minority | Target::Majority | Target::All => None,
         };
-        let from = some.unwrap_or_else(|| alive.clone());
+        let candidates = by_role.unwrap_or_else(|| alive.clone());
         let count = match target {
             Target::Leader
             | Target::Follower
@@ -302,7 +306,7 @@ impl World {
             Target::Majority => alive.len() / 2 + 1,
             Target::All => alive.len(),
         };
-        self.shuffled(from).into_iter().take(count.max(1)).collect()
+        self.shuffled(candidates).into_iter().take(count.max(1)).collect()
     }
 
     /// The machines of those who vote, as far as the leader knows.
@@ -311,25 +315,25 @@ impl World {
         let leader = self.leader();
         let of_leader = statuses.iter().find(|(number, _)| Some(*number) == leader);
         let voters = of_leader.map_or(&[][..], |(_, status)| &status.voters);
-        let votes = |number: &usize| self.seats[*number].id.is_some_and(|id| voters.contains(&id));
-        (0..self.seats.len()).filter(votes).collect()
+        let votes = |number: &usize| self.states[*number].id.is_some_and(|id| voters.contains(&id));
+        (0..self.states.len()).filter(votes).collect()
     }
 
     fn shuffled(&mut self, mut numbers: Vec<usize>) -> Vec<usize> {
-        for place in (1..numbers.len()).rev() {
-            numbers.swap(place, self.chance.below(place + 1));
+        for index in (1..numbers.len()).rev() {
+            numbers.swap(index, self.rng.below(index + 1));
         }
         numbers
     }
 
-    fn attempt(
+    fn try_apply(
         &mut self,
         kind: Kind,
         target: Target,
         targets: &[usize],
         length: Duration,
     ) -> Option<(String, Effect)> {
-        let one = *targets.first()?;
+        let first = *targets.first()?;
         match kind {
             Kind::Isolate
             | Kind::Halves
@@ -345,59 +349,63 @@ impl World {
             | Kind::Reboot
             | Kind::Vanish
             | Kind::Replace => {
-                let met = self.scale(kind, targets, length);
-                (!met.is_empty()).then(|| (named(&met), Effect::Done))
+                let affected = self.scale(kind, targets, length);
+                (!affected.is_empty()).then(|| (host_names(&affected), Effect::OneShot))
             }
             Kind::Loss
             | Kind::Delay
             | Kind::Duplication
             | Kind::Reordering
             | Kind::Corruption
-            | Kind::LongOnesVanish => self.hamper(kind, targets),
+            | Kind::LongOnesVanish => self.degrade_links(kind, targets),
             Kind::Pause => {
                 let awake = |number: &&usize| !self.hosts[**number].is_paused();
                 let numbers: Vec<usize> = targets.iter().filter(awake).copied().collect();
                 for number in &numbers {
                     self.hosts[*number].pause(true);
-                    self.record_process(*number, Happening::Paused);
+                    self.record_process(*number, ProcessEvent::Paused);
                 }
-                (!numbers.is_empty()).then(|| (named(&numbers), Effect::Paused(numbers)))
+                (!numbers.is_empty()).then(|| (host_names(&numbers), Effect::Paused(numbers)))
             }
             Kind::Freeze => self.freeze(targets),
             Kind::Kill | Kind::PowerCut | Kind::Wipe | Kind::Move | Kind::Relocate => {
                 self.end_processes(kind, targets, length)
             }
-            Kind::SyncError | Kind::DiskError | Kind::DiskFull => self.spoil_disk(kind, one),
-            Kind::BitFlip => self.flip(one, length),
-            Kind::Skew | Kind::Strobe => self.skew(kind, one),
+            Kind::SyncError | Kind::DiskError | Kind::DiskFull => {
+                self.inject_disk_fault(kind, first)
+            }
+            Kind::BitFlip => self.flip_disk_bit(first, length),
+            Kind::Skew | Kind::Strobe => self.skew(kind, first),
             Kind::Rate => {
-                let rate = self.chance.pick(&[500, 800, 1_250, 1_500, 2_000]).unwrap_or(1_500);
-                self.hosts[one].rate = rate;
-                Some((format!("n{one} at {rate} thousandths"), Effect::Rate(one)))
+                let rate = self.rng.pick(&[500, 800, 1_250, 1_500, 2_000]).unwrap_or(1_500);
+                self.hosts[first].rate = rate;
+                Some((format!("n{first} at {rate} thousandths"), Effect::Rate(first)))
             }
             Kind::Leave if target == Target::Voters => self.leave_together(targets, length),
-            Kind::Leave => self.leave(one, length).then(|| (named(&[one]), Effect::Done)),
+            Kind::Leave => {
+                self.leave(first, length).then(|| (host_names(&[first]), Effect::OneShot))
+            }
             Kind::Rolling => {
-                let rolls = |active: &Active| matches!(active.effect, Effect::Rolling(_));
+                let is_rolling = |active: &ActiveFault| matches!(active.effect, Effect::Rolling(_));
                 let all = (0..self.setup.nodes).collect();
                 let order = self.shuffled(all);
-                let is_free = !self.active.iter().any(rolls);
-                is_free.then(|| (named(&order), Effect::Rolling(order)))
+                let is_free = !self.active.iter().any(is_rolling);
+                is_free.then(|| (host_names(&order), Effect::Rolling(order)))
             }
-            Kind::Join => self.invite(),
+            Kind::Join => self.add_guest(),
         }
     }
 
-    fn invite(&mut self) -> Option<(String, Effect)> {
-        let is_free = |it: &usize| !self.seats[*it].is_wanted && !self.hosts[*it].is_alive();
+    fn add_guest(&mut self) -> Option<(String, Effect)> {
+        let is_free = |it: &usize| !self.states[*it].should_run && !self.hosts[*it].is_alive();
         let guest = (0..self.hosts.len()).find(is_free)?;
-        self.seats[guest].is_wanted = true;
-        self.seats[guest].start_at = Some(self.now);
+        self.states[guest].should_run = true;
+        self.states[guest].start_at = Some(self.now);
         if self.setup.is_durable {
             // What it kept from the last time is of a node that has left.
             self.wipe(guest);
         }
-        Some((named(&[guest]), Effect::Guest(guest)))
+        Some((host_names(&[guest]), Effect::Guest(guest)))
     }
 
     /// Leaves out a leader that may have a lease: that assumes a clock which goes on.
@@ -410,9 +418,9 @@ impl World {
         let numbers: Vec<usize> = targets.iter().copied().filter(may_freeze).collect();
         for number in &numbers {
             self.hosts[*number].freeze();
-            self.record_process(*number, Happening::Paused);
+            self.record_process(*number, ProcessEvent::Paused);
         }
-        (!numbers.is_empty()).then(|| (named(&numbers), Effect::Frozen(numbers)))
+        (!numbers.is_empty()).then(|| (host_names(&numbers), Effect::Frozen(numbers)))
     }
 
     fn cut(&mut self, kind: Kind, targets: &[usize]) -> Option<(String, Effect)> {
@@ -425,12 +433,12 @@ impl World {
             _ => targets.to_vec(),
         };
         let middle = order.last().copied().filter(|_| kind == Kind::Bridge);
-        let is_outgoing = odds(&mut self.chance, 50);
-        let place = |number: usize| order.iter().position(|n| *n == number).unwrap_or(0);
+        let is_outgoing = odds(&mut self.rng, 50);
+        let position = |number: usize| order.iter().position(|n| *n == number).unwrap_or(0);
         let is_cut = |from: usize, to: usize| match kind {
             Kind::MajoritiesRing => {
-                let apart = place(from).abs_diff(place(to));
-                apart.min(order.len() - apart) > order.len() / 4
+                let distance = position(from).abs_diff(position(to));
+                distance.min(order.len() - distance) > order.len() / 4
             }
             Kind::OneWay => {
                 inside.contains(if is_outgoing { &from } else { &to })
@@ -449,41 +457,41 @@ impl World {
         }
         let direction = if is_outgoing { "out of" } else { "in to" };
         let text = match kind {
-            Kind::OneWay => format!("{direction} {}", named(&inside)),
-            Kind::MajoritiesRing => format!("in the order {}", named(&order)),
-            _ => format!("{} apart", named(&inside)),
+            Kind::OneWay => format!("{direction} {}", host_names(&inside)),
+            Kind::MajoritiesRing => format!("in the order {}", host_names(&order)),
+            _ => format!("{} apart", host_names(&inside)),
         };
         if kind == Kind::Flapping {
-            let period = self.chance.pick(&[50, 200, 700, 1_500]).unwrap_or(200);
+            let period = self.rng.pick(&[50, 200, 700, 1_500]).unwrap_or(200);
             return Some((text, Effect::Flaps(cuts, Duration::from_millis(period))));
         }
         Some((text, Effect::Cuts(cuts)))
     }
 
-    fn hamper(&mut self, kind: Kind, targets: &[usize]) -> Option<(String, Effect)> {
+    fn degrade_links(&mut self, kind: Kind, targets: &[usize]) -> Option<(String, Effect)> {
         let mut link = self.setup.wire.link();
         let millis = Duration::from_millis;
         match kind {
-            Kind::Loss => link.loss = self.chance.pick(&[0.02, 0.1, 0.2, 0.5])?,
+            Kind::Loss => link.loss = self.rng.pick(&[0.02, 0.1, 0.2, 0.5])?,
             Kind::Delay => {
-                link.delay = millis(self.chance.pick(&[10, 50, 150, 400])?);
-                link.jitter = millis(self.chance.pick(&[0, 20, 100])?);
+                link.delay = millis(self.rng.pick(&[10, 50, 150, 400])?);
+                link.jitter = millis(self.rng.pick(&[0, 20, 100])?);
             }
-            Kind::Duplication => link.duplication = self.chance.pick(&[0.05, 0.3, 1.0])?,
-            Kind::Reordering => link.jitter = millis(self.chance.pick(&[10, 40, 100])?),
-            Kind::Corruption => link.corruption = self.chance.pick(&[0.01, 0.1, 0.3])?,
-            _ => link.size_max = self.chance.pick(&[600, 1_200, 1_300])?,
+            Kind::Duplication => link.duplication = self.rng.pick(&[0.05, 0.3, 1.0])?,
+            Kind::Reordering => link.jitter = millis(self.rng.pick(&[10, 40, 100])?),
+            Kind::Corruption => link.corruption = self.rng.pick(&[0.01, 0.1, 0.3])?,
+            _ => link.size_max = self.rng.pick(&[600, 1_200, 1_300])?,
         }
-        let is_everywhere = odds(&mut self.chance, 40);
-        let is_both_ways = odds(&mut self.chance, 60);
+        let is_everywhere = odds(&mut self.rng, 40);
+        let is_both_ways = odds(&mut self.rng, 60);
         let all = 0..self.hosts.len();
         let pairs = all.clone().flat_map(|from| all.clone().map(move |to| (from, to)));
-        let meets = |(from, to): &(usize, usize)| {
+        let is_affected = |(from, to): &(usize, usize)| {
             from != to
                 && (is_everywhere || targets.contains(from) || is_both_ways && targets.contains(to))
         };
-        let pairs: Vec<_> = pairs.filter(meets).collect();
-        let what = match kind {
+        let pairs: Vec<_> = pairs.filter(is_affected).collect();
+        let detail = match kind {
             Kind::Loss => format!("{} of 1", link.loss),
             Kind::Delay | Kind::Reordering => {
                 format!("{:?} to {:?}", link.delay, link.delay + link.jitter)
@@ -492,12 +500,12 @@ impl World {
             Kind::Corruption => format!("{} of 1", link.corruption),
             _ => format!("longer than {} bytes", link.size_max),
         };
-        let place = match (is_everywhere, is_both_ways) {
+        let scope = match (is_everywhere, is_both_ways) {
             (true, _) => "everywhere".to_owned(),
-            (false, true) => format!("from and to {}", named(targets)),
-            (false, false) => format!("from {}", named(targets)),
+            (false, true) => format!("from and to {}", host_names(targets)),
+            (false, false) => format!("from {}", host_names(targets)),
         };
-        Some((format!("{what} {place}"), Effect::Links(pairs, link)))
+        Some((format!("{detail} {scope}"), Effect::Links(pairs, link)))
     }
 
     fn end_processes(
@@ -506,80 +514,80 @@ impl World {
         targets: &[usize],
         length: Duration,
     ) -> Option<(String, Effect)> {
-        let loses = kind == Kind::Wipe || !(self.setup.is_durable || self.setup.has_journals);
+        let loses_data = kind == Kind::Wipe || !(self.setup.is_durable || self.setup.has_journals);
         let mut chosen: Vec<usize> = Vec::new();
         for number in targets {
             chosen.push(*number);
-            if loses && !self.may_lose(&chosen) {
+            if loses_data && !self.may_lose(&chosen) {
                 chosen.pop();
             }
         }
         for number in &chosen {
             let survival = match kind {
-                Kind::PowerCut => match self.chance.below(4) {
+                Kind::PowerCut => match self.rng.below(4) {
                     0 => Survival::Nothing,
-                    1 => Survival::Prefix(self.chance.below(4_096) as u64),
-                    _ => Survival::Sectors(self.chance.next()),
+                    1 => Survival::Prefix(self.rng.below(4_096) as u64),
+                    _ => Survival::Sectors(self.rng.next()),
                 },
                 _ => Survival::Everything,
             };
             // Not all of them come back at the same moment.
-            let late = Duration::from_millis(self.chance.below(300) as u64);
-            self.kill(*number, survival, self.now + length + late);
+            let jitter = Duration::from_millis(self.rng.below(300) as u64);
+            self.kill(*number, survival, self.now + length + jitter);
             if kind == Kind::Wipe {
                 self.wipe(*number);
             }
             if matches!(kind, Kind::Move | Kind::Relocate) {
-                self.seats[*number].moves += 1;
+                self.states[*number].moves += 1;
             }
             if kind == Kind::Relocate {
                 self.relocate(*number);
             }
         }
-        (!chosen.is_empty()).then(|| (named(&chosen), Effect::Done))
+        (!chosen.is_empty()).then(|| (host_names(&chosen), Effect::OneShot))
     }
 
     fn skew(&mut self, kind: Kind, number: usize) -> Option<(String, Effect)> {
-        let by = self.chance.pick(&[50, 500, 5_000, 288_000, 86_400_000])?;
-        let by = if odds(&mut self.chance, 50) { by } else { -by };
-        let period = Duration::from_millis(10 * (1 + self.chance.below(20) as u64));
-        self.hosts[number].set_skew(by);
+        let offset_ms = self.rng.pick(&[50, 500, 5_000, 288_000, 86_400_000])?;
+        let offset_ms = if odds(&mut self.rng, 50) { offset_ms } else { -offset_ms };
+        let period = Duration::from_millis(10 * (1 + self.rng.below(20) as u64));
+        self.hosts[number].set_skew(offset_ms);
         let period = (kind == Kind::Strobe).then_some(period);
-        Some((format!("n{number} by {by} ms"), Effect::Skewed(number, by, period)))
+        Some((format!("n{number} by {offset_ms} ms"), Effect::Skewed(number, offset_ms, period)))
     }
 
-    fn spoil_disk(&mut self, kind: Kind, number: usize) -> Option<(String, Effect)> {
-        let left = self.chance.below(60) as u64;
+    fn inject_disk_fault(&mut self, kind: Kind, number: usize) -> Option<(String, Effect)> {
+        let remaining = self.rng.below(60) as u64;
         let disk = self.hosts[number].disk()?;
         match kind {
             Kind::SyncError => disk.fail_syncs(true),
-            Kind::DiskError => disk.fail_after(left),
-            _ => disk.set_capacity(left * 1024),
+            Kind::DiskError => disk.fail_after(remaining),
+            _ => disk.set_capacity(remaining * 1024),
         }
-        self.seats[number].has_disk_fault = true;
-        Some((named(&[number]), Effect::Disk(number)))
+        self.states[number].has_disk_fault = true;
+        Some((host_names(&[number]), Effect::Disk(number)))
     }
 
-    fn flip(&mut self, number: usize, length: Duration) -> Option<(String, Effect)> {
+    fn flip_disk_bit(&mut self, number: usize, length: Duration) -> Option<(String, Effect)> {
         if !self.may_lose(&[number]) {
             return None;
         }
         self.kill(number, Survival::Everything, self.now + length);
         let disk = self.hosts[number].disk()?.clone();
         let name = self
-            .chance
+            .rng
             .pick(&disk.list().ok()?.iter().map(String::as_str).collect::<Vec<_>>())?
             .to_owned();
         let size = disk.contents(&name)?.len();
-        let (offset, bit) = (self.chance.below(size), self.chance.below(8));
+        let (offset, bit) = (self.rng.below(size), self.rng.below(8));
         let is_flipped = disk.flip_bit(&name, offset as u64, u8::try_from(bit).unwrap_or(0));
-        self.seats[number].is_suspect = true;
+        self.states[number].is_corrupted = true;
         let text = format!("n{number}, bit {bit} of byte {offset} of {name}");
-        is_flipped.then_some((text, Effect::Done))
+        is_flipped.then_some((text, Effect::OneShot))
     }
 }
 
-fn named(numbers: &[usize]) -> String {
+fn host_names(numbers: &[usize]) -> String {
     let names: Vec<String> = numbers.iter().map(|number| format!("n{number}")).collect();
     names.join(" ")
 }

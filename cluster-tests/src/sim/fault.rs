@@ -169,7 +169,7 @@ pub enum Target {
 
 impl Target {
     /// What chance draws from, with how often each is drawn.
-    pub const DRAWN: [(usize, Self); 7] = [
+    pub const WEIGHTS: [(usize, Self); 7] = [
         (35, Self::Leader),
         (15, Self::Follower),
         (5, Self::Observer),

@@ -19,8 +19,8 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use super::invariants::Eyes;
-use super::meeting::{self, Met};
+use super::invariants::Witnesses;
+use super::local_rendezvous::{self, JoinResult};
 use super::view::HostView;
 use crate::harness::failure::Failure;
 
@@ -43,11 +43,11 @@ struct Process {
     /// Why the node has stopped by itself, once it has.
     stopped: watch::Receiver<Option<String>>,
     /// Whether the node has left on purpose.
-    left: watch::Sender<bool>,
+    has_left: watch::Sender<bool>,
     /// Whether it was told to: the program around it asks for nothing more.
-    leaves: Arc<AtomicBool>,
+    leaving: Arc<AtomicBool>,
     /// How its meeting has ended, if it has one.
-    met: Option<Met>,
+    join_result: Option<JoinResult>,
 }
 
 /// One simulated machine.
@@ -62,7 +62,7 @@ pub struct Host {
     /// How fast its monotonic clock runs, in thousandths of the true speed.
     pub rate: u32,
     /// Thousandths of a step that its clock has yet to make up for.
-    owed: u32,
+    step_remainder: u32,
     disk: Option<SimDisk>,
     /// Where its processes meet the others, if they do.
     pub(super) folder: Option<Arc<TempDir>>,
@@ -83,7 +83,7 @@ impl Host {
             address,
             starts: 0,
             rate: 1000,
-            owed: 0,
+            step_remainder: 0,
             disk,
             folder: None,
             skew: Arc::default(),
@@ -103,12 +103,12 @@ impl Host {
         config: Config,
         now: Duration,
         rng_seed: [u8; 32],
-        eyes: &Eyes,
+        witnesses: &Witnesses,
     ) -> Result<(), Failure> {
-        let witness = Some(eyes.open(self.number, self.starts + 1));
+        let witness = Some(witnesses.open(self.number, self.starts + 1));
         let folder = self.folder.as_ref().map(|folder| folder.path().join("meet"));
         self.start_with(network, locks, now, rng_seed, async |parts| {
-            meeting::start(folder, config, Parts { witness, ..parts }).await
+            local_rendezvous::start(folder, config, Parts { witness, ..parts }).await
         })
     }
 
@@ -119,7 +119,7 @@ impl Host {
         locks: &MemoryHost,
         now: Duration,
         rng_seed: [u8; 32],
-        assemble: impl AsyncFnOnce(Parts) -> Result<(Node, Option<Met>), Failure>,
+        assemble: impl AsyncFnOnce(Parts) -> Result<(Node, Option<JoinResult>), Failure>,
     ) -> Result<(), Failure> {
         let has_threads = Arc::clone(&self.has_threads);
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -131,7 +131,7 @@ impl Host {
         let socket = Socket::Simulated(network.socket(self.address));
         let disk = self.disk.clone().map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });
         let locks = Place::Memory(locks.clone());
-        let (node, met) = runtime.block_on(async move {
+        let (node, join_result) = runtime.block_on(async move {
             let true_clock = Clock::simulated(Timestamp::from_millis(EPOCH).saturating_add(now));
             let clock = Clock::new(move || {
                 let skew = skew.load(Ordering::Relaxed);
@@ -142,12 +142,12 @@ impl Host {
         let (stop, stopped) = watch::channel(None);
         let watched = node.clone();
         let _watching = runtime.spawn(async move {
-            let why = watched.stopped().await;
-            let _nobody = stop.send(Some(why));
+            let reason = watched.stopped().await;
+            let _sent = stop.send(Some(reason));
         });
-        let (left, is_paused, missed) = (watch::Sender::new(false), false, Duration::ZERO);
+        let (has_left, is_paused, missed) = (watch::Sender::new(false), false, Duration::ZERO);
         self.starts += 1;
-        let leaves = Arc::default();
+        let leaving = Arc::default();
         self.process = Some(Process {
             runtime,
             node,
@@ -155,9 +155,9 @@ impl Host {
             is_frozen: false,
             missed,
             stopped,
-            left,
-            leaves,
-            met,
+            has_left,
+            leaving,
+            join_result,
         });
         Ok(())
     }
@@ -177,9 +177,9 @@ impl Host {
             return;
         }
         let missed = std::mem::take(&mut process.missed);
-        self.owed += self.rate;
-        let steps = self.owed / 1000;
-        self.owed %= 1000;
+        self.step_remainder += self.rate;
+        let steps = self.step_remainder / 1000;
+        self.step_remainder %= 1000;
         process.runtime.block_on(async {
             if !missed.is_zero() {
                 tokio::time::advance(missed).await;
@@ -224,25 +224,25 @@ impl Host {
     /// Begins to leave the cluster as planned; see [`Host::has_left`].
     pub fn leave(&self) {
         if let Some(process) = &self.process {
-            process.leaves.store(true, Ordering::Relaxed);
-            let (node, left) = (process.node.clone(), process.left.clone());
+            process.leaving.store(true, Ordering::Relaxed);
+            let (node, has_left) = (process.node.clone(), process.has_left.clone());
             let _leaving = process.runtime.spawn(async move {
                 node.leave().await;
-                left.send_replace(true);
+                has_left.send_replace(true);
             });
         }
     }
 
     /// Tells the program around the node whether it is on its way out.
     #[must_use]
-    pub fn leaves(&self) -> Arc<AtomicBool> {
-        self.process.as_ref().map(|process| Arc::clone(&process.leaves)).unwrap_or_default()
+    pub fn leaving_flag(&self) -> Arc<AtomicBool> {
+        self.process.as_ref().map(|process| Arc::clone(&process.leaving)).unwrap_or_default()
     }
 
     /// Tells whether the node has left and its process has nothing more to do.
     #[must_use]
     pub fn has_left(&self) -> bool {
-        self.process.as_ref().is_some_and(|process| *process.left.borrow())
+        self.process.as_ref().is_some_and(|process| *process.has_left.borrow())
     }
 
     /// Tells whether a process lives here, running or stopped.
@@ -261,14 +261,14 @@ impl Host {
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         let process = self.process.as_ref()?;
-        let unmet = || process.met.as_ref()?.borrow().clone()?.err();
-        process.stopped.borrow().clone().or_else(unmet)
+        let join_error = || process.join_result.as_ref()?.borrow().clone()?.err();
+        process.stopped.borrow().clone().or_else(join_error)
     }
 
     /// Tells whether its process is on its way into the cluster that meets in a folder.
-    pub(super) fn is_meeting(&self) -> bool {
-        let met = self.process.as_ref().and_then(|process| process.met.as_ref());
-        met.is_some_and(|met| met.borrow().is_none())
+    pub(super) fn is_joining(&self) -> bool {
+        let join_result = self.process.as_ref().and_then(|process| process.join_result.as_ref());
+        join_result.is_some_and(|join_result| join_result.borrow().is_none())
     }
 
     /// The node, if its process lives.
@@ -300,7 +300,7 @@ impl Host {
             starts: self.starts,
             is_durable: self.disk.is_some(),
             is_paused: self.is_paused(),
-            is_ending: self.leaves().load(Ordering::Relaxed) || self.failure().is_some(),
+            is_ending: self.leaving_flag().load(Ordering::Relaxed) || self.failure().is_some(),
             node: self.node(),
         }
     }
@@ -322,10 +322,10 @@ impl Host {
         F: Future<Output = ()> + Send + 'static,
     {
         if let Some(process) = &self.process {
-            let (task, met) = (task(process.node.clone()), process.met.clone());
+            let (task, join_result) = (task(process.node.clone()), process.join_result.clone());
             let _task = process.runtime.spawn(async move {
-                if let Some(mut met) = met {
-                    let _is_over = met.wait_for(Option::is_some).await.is_ok();
+                if let Some(mut join_result) = join_result {
+                    let _is_over = join_result.wait_for(Option::is_some).await.is_ok();
                 }
                 task.await;
             });

@@ -15,9 +15,9 @@ use super::fault::{Kind, Target};
 use super::world::World;
 
 /// How long a machine is without a process when the operator replaces it.
-const RESTART: Duration = Duration::from_millis(200);
+const RESTART_DELAY: Duration = Duration::from_millis(200);
 /// The first processes have started by then.
-const FIRST_STARTS: Duration = Duration::from_secs(2);
+const OLD_RELEASE_UNTIL: Duration = Duration::from_secs(2);
 
 /// What the later processes of a run have that the first ones lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ impl World {
         let Some(upgrade) = self.setup.upgrade else { return };
         let cluster = &mut config.cluster;
         cluster.feature_level_wait = Duration::from_secs(1);
-        if self.now < FIRST_STARTS {
+        if self.now < OLD_RELEASE_UNTIL {
             cluster.played_level = (number < self.setup.nodes).then_some(Level::V0_2);
         } else if upgrade == Upgrade::ProgramAndTimes && self.elections() > 0 {
             // Release 0.2.0 refuses a node with other times, unless that node can take the times of a cluster.
@@ -57,28 +57,28 @@ impl World {
     /// Replaces the next old process, if all nodes serve.
     pub(super) fn upgrade_next(&mut self) {
         let forgotten = usize::from(self.setup.upgrade == Some(Upgrade::AllButOne));
-        if self.now >= FIRST_STARTS
-            && self.is_at(Duration::from_millis(500))
+        if self.now >= OLD_RELEASE_UNTIL
+            && self.is_tick_of(Duration::from_millis(500))
             && let Some(number) = self.old_processes().get(forgotten)
-            && self.is_whole()
+            && self.all_ready()
         {
-            self.inject(Kind::Leave, Target::Machine(*number), RESTART);
+            self.inject(Kind::Leave, Target::Machine(*number), RESTART_DELAY);
         }
     }
 
     /// Finds a level that rose too early. An old process that was no member then is refused, and the operator replaces it.
-    pub(super) fn watch_levels(&mut self) {
+    pub(super) fn check_levels(&mut self) {
         for number in self.old_processes() {
             let has_risen = |(_, status): &(usize, Status)| {
                 status.raft.role == Role::Leader && status.cluster.level > Level::V0_2.number()
             };
             let Some((_, leader)) = self.statuses().into_iter().find(has_risen) else { return };
-            let own = leader.members.iter().find(|it| Some(it.id) == self.seats[number].id);
-            if own.is_some_and(|member| member.role.is_some()) {
-                self.find(format!("level: it rose while the old n{number} is a member"));
+            let entry = leader.members.iter().find(|it| Some(it.id) == self.states[number].id);
+            if entry.is_some_and(|member| member.role.is_some()) {
+                self.report(format!("level: it rose while the old n{number} is a member"));
             }
-            self.note(format!("n{number} is too old, and is replaced"));
-            self.kill(number, Survival::Everything, self.now + RESTART);
+            self.log(format!("n{number} is too old, and is replaced"));
+            self.kill(number, Survival::Everything, self.now + RESTART_DELAY);
         }
     }
 }

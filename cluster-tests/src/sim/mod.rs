@@ -18,16 +18,16 @@ pub mod fault;
 pub mod host;
 pub mod invariants;
 pub mod levels;
-mod meeting;
+mod local_rendezvous;
 pub mod mutants;
 pub mod nemesis;
+mod node_log;
 mod restarts;
 pub mod run;
 pub mod scenario;
 pub mod seeds;
 pub mod settle;
 pub mod setup;
-mod told;
 pub mod view;
 pub mod world;
 
@@ -39,15 +39,15 @@ use clap::Args;
 
 pub use self::fault::{Kind, Target};
 use self::scenario::{Scenario, Step};
-pub use self::seeds::{Line, run as run_seeds};
+pub use self::seeds::{SimArgs, run as run_seeds};
 use self::setup::Setup;
 use crate::check::history;
 use crate::harness::failure::Outcome;
-use crate::harness::figures::{exit, note};
+use crate::harness::figures::{exit_code, note};
 
 /// One seed in this process; a part of `sim`.
 #[derive(Debug, Args)]
-pub struct SeedLine {
+pub struct SeedArgs {
     /// The seed
     #[arg(long, required_unless_present_any = ["scenario", "plan"])]
     seed: Option<u64>,
@@ -67,9 +67,9 @@ pub struct SeedLine {
 
 /// Repeats a seed, and tells what happens.
 #[derive(Debug, Args)]
-pub struct ReplayLine {
+pub struct ReplayArgs {
     #[command(flatten)]
-    what: SeedLine,
+    what: SeedArgs,
     /// What nodes log is printed too, as far as this lets it through: `info`, `quorate=debug`
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
@@ -78,14 +78,14 @@ pub struct ReplayLine {
     history: Option<PathBuf>,
 }
 
-impl SeedLine {
+impl SeedArgs {
     fn setup(&self) -> Outcome<(Setup, Vec<Step>)> {
         if let Some(file) = &self.scenario {
             let scenario = Scenario::read(file)?;
             return Ok((scenario.setup(), scenario.steps));
         }
         let length = Duration::from_secs(self.seconds);
-        let setup = Setup::draw(self.seed.unwrap_or_default(), length);
+        let setup = Setup::from_seed(self.seed.unwrap_or_default(), length);
         Ok((if self.fleet { setup.into_fleet(None) } else { setup }, Vec::new()))
     }
 }
@@ -94,11 +94,11 @@ impl SeedLine {
 ///
 /// # Errors
 /// When it cannot be run.
-pub fn seed(line: &SeedLine) -> Outcome<ExitCode> {
-    let report = if let Some(plan) = &line.plan {
+pub fn seed(args: &SeedArgs) -> Outcome<ExitCode> {
+    let report = if let Some(plan) = &args.plan {
         restarts::run(plan, false)?
     } else {
-        let (setup, steps) = line.setup()?;
+        let (setup, steps) = args.setup()?;
         run::run(setup, steps, false)?.0
     };
     note(serde_json::to_string(&report).map_err(std::io::Error::other)?);
@@ -109,19 +109,19 @@ pub fn seed(line: &SeedLine) -> Outcome<ExitCode> {
 ///
 /// # Errors
 /// When it cannot be run, or the history cannot be written.
-pub fn replay(line: &ReplayLine) -> Outcome<ExitCode> {
-    line.log.as_deref().map_or(Ok(()), told::print)?;
-    if let Some(plan) = &line.what.plan {
+pub fn replay(args: &ReplayArgs) -> Outcome<ExitCode> {
+    args.log.as_deref().map_or(Ok(()), node_log::enable)?;
+    if let Some(plan) = &args.what.plan {
         let report = restarts::run(plan, true)?;
         report.findings.iter().for_each(note);
         note(format!("{:?}", report.counts));
-        return Ok(exit(report.findings.len()));
+        return Ok(exit_code(report.findings.len()));
     }
-    let (setup, steps) = line.what.setup()?;
+    let (setup, steps) = args.what.setup()?;
     note(format!("seed {}", setup.seed));
     note(serde_json::to_string_pretty(&setup).map_err(std::io::Error::other)?);
     let (report, lines) = run::run(setup, steps, true)?;
-    if let Some(path) = &line.history {
+    if let Some(path) = &args.history {
         history::write(path, &lines)?;
         note(format!("history: {}", path.display()));
     }

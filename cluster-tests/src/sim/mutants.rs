@@ -16,15 +16,15 @@ use serde::Deserialize;
 use crate::harness::failure::{Failure, Outcome};
 
 /// The list, from the top of the sources.
-const LIST: &str = "cluster-tests/mutants/mutants.toml";
+const LIST_PATH: &str = "cluster-tests/mutants/mutants.toml";
 /// The folder of the scenarios.
-const SCENARIOS: &str = "cluster-tests/scenarios";
+const SCENARIOS_DIR: &str = "cluster-tests/scenarios";
 /// What tells the copy which mutant is awake.
-const AWAKE: &str = "cluster-tests/mutants/awake.rs";
+const SELECTOR_PATH: &str = "cluster-tests/mutants/awake.rs";
 
 /// Plants known bugs in a copy of the sources, and counts how many seeds it takes to catch each.
 #[derive(Debug, Args)]
-pub struct Line {
+pub struct MutantsArgs {
     /// Check only that each edit finds its place
     #[arg(long)]
     apply_only: bool,
@@ -53,7 +53,7 @@ pub struct Line {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct List {
+struct MutantList {
     mutant: Vec<Mutant>,
 }
 
@@ -83,7 +83,7 @@ struct Edit {
 
 /// How a mutant was caught.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Caught {
+struct Detection {
     /// How many seeds it took, this one counted.
     seeds: u64,
     seed: u64,
@@ -96,25 +96,25 @@ struct Caught {
 ///
 /// # Errors
 /// When an edit does not find its place, the copy cannot be built, or a mutant was not caught.
-pub fn run(line: &Line) -> Outcome {
-    let list = read_list(&line.sources)?;
-    let copy = line.sources.join("target/mutants");
-    plant_all(&line.sources, &copy, &list)?;
+pub fn run(args: &MutantsArgs) -> Outcome {
+    let list = read_list(&args.sources)?;
+    let copy = args.sources.join("target/mutants");
+    plant_all(&args.sources, &copy, &list)?;
     let edits: usize = list.mutant.iter().map(|mutant| mutant.edit.len()).sum();
     println!("{} mutants, {edits} edits: each finds its place", list.mutant.len());
-    if line.apply_only {
+    if args.apply_only {
         return Ok(());
     }
-    let chosen = choose(&list, &line.only)?;
-    let program = build(&copy, &line.profile)?;
+    let chosen = choose(&list, &args.only)?;
+    let program = build(&copy, &args.profile)?;
     let mut escaped = Vec::new();
     let mut table = String::from("| mutant | seeds | caught by |\n|---|---:|---|\n");
     for mutant in chosen {
         let caught = match &mutant.test {
             Some(test) => catch_by_test(&copy, &mutant.name, test)?,
-            None => catch(&program, mutant, line)?,
+            None => catch(&program, mutant, args)?,
         };
-        let escape = || (format!("> {}", line.seeds_max), "ESCAPED".to_owned());
+        let escape = || (format!("> {}", args.seeds_max), "ESCAPED".to_owned());
         let (seeds, finding) = caught.clone().unwrap_or_else(escape);
         println!("figure: mutant {}: seeds {seeds}, {finding}", mutant.name);
         if caught.is_none() {
@@ -130,21 +130,23 @@ pub fn run(line: &Line) -> Outcome {
     Err(Failure::new(format!("not caught: {}", escaped.join(", "))))
 }
 
-fn read_list(sources: &Path) -> Outcome<List> {
-    let text = std::fs::read_to_string(sources.join(LIST))?;
-    let list: List =
-        toml::from_str(&text).map_err(|error| Failure::new(format!("{LIST}: {error}")))?;
+fn read_list(sources: &Path) -> Outcome<MutantList> {
+    let text = std::fs::read_to_string(sources.join(LIST_PATH))?;
+    let list: MutantList =
+        toml::from_str(&text).map_err(|error| Failure::new(format!("{LIST_PATH}: {error}")))?;
     let mut names = BTreeSet::new();
     match list.mutant.iter().find(|mutant| !names.insert(&mutant.name)) {
-        Some(twice) => Err(Failure::new(format!("{LIST}: '{}' stands there twice", twice.name))),
+        Some(duplicate) => {
+            Err(Failure::new(format!("{LIST_PATH}: '{}' stands there twice", duplicate.name)))
+        }
         None => Ok(list),
     }
 }
 
-fn choose<'a>(list: &'a List, only: &[String]) -> Outcome<Vec<&'a Mutant>> {
+fn choose<'a>(list: &'a MutantList, only: &[String]) -> Outcome<Vec<&'a Mutant>> {
     let known = |name: &&String| list.mutant.iter().any(|mutant| mutant.name == **name);
     if let Some(unknown) = only.iter().find(|name| !known(name)) {
-        return Err(Failure::new(format!("{LIST} knows no mutant '{unknown}'")));
+        return Err(Failure::new(format!("{LIST_PATH} knows no mutant '{unknown}'")));
     }
     let is_chosen = |mutant: &&Mutant| only.is_empty() || only.contains(&mutant.name);
     Ok(list.mutant.iter().filter(is_chosen).collect())
@@ -152,12 +154,12 @@ fn choose<'a>(list: &'a List, only: &[String]) -> Outcome<Vec<&'a Mutant>> {
 
 /// Copies what git knows of the sources, and changes the copy. Files that come out as they are already are left alone, so that
 /// a second build is short.
-fn plant_all(sources: &Path, copy: &Path, list: &List) -> Outcome {
-    let mut asked = Command::new("git");
-    asked.current_dir(sources).args(["ls-files", "--cached", "--others", "--exclude-standard"]);
-    let told = asked.output()?;
-    let names = String::from_utf8_lossy(&told.stdout);
-    if !told.status.success() || names.is_empty() {
+fn plant_all(sources: &Path, copy: &Path, list: &MutantList) -> Outcome {
+    let mut git = Command::new("git");
+    git.current_dir(sources).args(["ls-files", "--cached", "--others", "--exclude-standard"]);
+    let output = git.output()?;
+    let names = String::from_utf8_lossy(&output.stdout);
+    if !output.status.success() || names.is_empty() {
         return Err(Failure::new("git does not tell which files there are"));
     }
     let edited: BTreeSet<&str> =
@@ -172,16 +174,16 @@ fn plant_all(sources: &Path, copy: &Path, list: &List) -> Outcome {
         if name == "src/lib.rs" {
             bytes.extend_from_slice(b"\n#[allow(missing_docs)]\npub mod mutants;\n");
         }
-        put(&copy.join(name), &bytes)?;
+        write_if_changed(&copy.join(name), &bytes)?;
     }
     if let Some(file) = missing.first() {
-        return Err(Failure::new(format!("{LIST} names the file {file}, which is not there")));
+        return Err(Failure::new(format!("{LIST_PATH} names the file {file}, which is not there")));
     }
-    put(&copy.join("src/mutants.rs"), &std::fs::read(sources.join(AWAKE))?)
+    write_if_changed(&copy.join("src/mutants.rs"), &std::fs::read(sources.join(SELECTOR_PATH))?)
 }
 
 /// Makes all edits of one file.
-fn plant(file: &str, text: String, list: &List) -> Outcome<String> {
+fn plant(file: &str, text: String, list: &MutantList) -> Outcome<String> {
     let original = text.clone();
     let mut text = text;
     for mutant in &list.mutant {
@@ -201,8 +203,8 @@ fn plant(file: &str, text: String, list: &List) -> Outcome<String> {
     Ok(text)
 }
 
-fn put(path: &Path, bytes: &[u8]) -> Outcome {
-    if std::fs::read(path).is_ok_and(|there| there == bytes) {
+fn write_if_changed(path: &Path, bytes: &[u8]) -> Outcome {
+    if std::fs::read(path).is_ok_and(|current| current == bytes) {
         return Ok(());
     }
     if let Some(folder) = path.parent() {
@@ -212,8 +214,8 @@ fn put(path: &Path, bytes: &[u8]) -> Outcome {
 }
 
 /// Cargo in the copy, with a build folder of its own. In a shared one, cargo would take the copy's results for those of the sources.
-fn cargo_in(copy: &Path, awake: Option<&str>) -> Command {
-    let mut cargo = copy_with(Path::new("cargo"), awake);
+fn cargo_in(copy: &Path, active: Option<&str>) -> Command {
+    let mut cargo = mutant_command(Path::new("cargo"), active);
     cargo.current_dir(copy).env("CARGO_TARGET_DIR", "target").env("CARGO_INCREMENTAL", "0");
     cargo
 }
@@ -229,33 +231,34 @@ fn build(copy: &Path, profile: &str) -> Outcome<PathBuf> {
 }
 
 /// Tries a mutant's scenario, then seeds. Gives how many seeds it took, and the finding, which counts only if it is the mutant's own.
-fn catch(program: &Path, mutant: &Mutant, line: &Line) -> Outcome<Option<(String, String)>> {
-    let foreign = |what: String, finding: String| {
-        Err(Failure::new(format!("with no mutant awake {what} fails: {finding}")))
+fn catch(program: &Path, mutant: &Mutant, args: &MutantsArgs) -> Outcome<Option<(String, String)>> {
+    let baseline_failure = |label: String, finding: String| {
+        Err(Failure::new(format!("with no mutant awake {label} fails: {finding}")))
     };
     if let Some(name) = &mutant.scenario {
-        let file = line.sources.join(SCENARIOS).join(name);
+        let file = args.sources.join(SCENARIOS_DIR).join(name);
         if let Some(finding) = try_scenario(program, None, &file)? {
-            return foreign(name.clone(), finding);
+            return baseline_failure(name.clone(), finding);
         }
         if let Some(finding) = try_scenario(program, Some(&mutant.name), &file)? {
             return Ok(Some(("0".to_owned(), finding)));
         }
     }
-    let Some(caught) = hunt(program, mutant, line)? else { return Ok(None) };
-    match try_seed(program, None, caught.seed, line.seconds, mutant.fleet)? {
-        Some(finding) => foreign(format!("seed {}", caught.seed), finding),
+    let Some(caught) = search_seeds(program, mutant, args)? else { return Ok(None) };
+    match try_seed(program, None, caught.seed, args.seconds, mutant.fleet)? {
+        Some(finding) => baseline_failure(format!("seed {}", caught.seed), finding),
         None => Ok(Some((caught.seeds.to_string(), caught.finding))),
     }
 }
 
 /// Runs one test of the copy's library, which must pass without the mutant. Gives no count of seeds, and the name of the test if it fails.
 fn catch_by_test(copy: &Path, mutant: &str, test: &str) -> Outcome<Option<(String, String)>> {
-    let run = |awake: Option<&str>| -> Outcome<String> {
-        let mut cargo = cargo_in(copy, awake);
+    let run = |active: Option<&str>| -> Outcome<String> {
+        let mut cargo = cargo_in(copy, active);
         cargo.stderr(Stdio::inherit());
-        let told = cargo.args(["test", "--locked", "--workspace", "--lib", "--", "--exact", test]);
-        Ok(String::from_utf8_lossy(&told.output()?.stdout).into_owned())
+        let command =
+            cargo.args(["test", "--locked", "--workspace", "--lib", "--", "--exact", test]);
+        Ok(String::from_utf8_lossy(&command.output()?.stdout).into_owned())
     };
     if !run(None)?.contains(&format!("test {test} ... ok")) {
         return Err(Failure::new(format!("with no mutant awake the test {test} does not pass")));
@@ -265,29 +268,29 @@ fn catch_by_test(copy: &Path, mutant: &str, test: &str) -> Outcome<Option<(Strin
 }
 
 /// Runs seeds until one fails; gives that one, and how many seeds there were up to it.
-fn hunt(program: &Path, mutant: &Mutant, line: &Line) -> Outcome<Option<Caught>> {
+fn search_seeds(program: &Path, mutant: &Mutant, args: &MutantsArgs) -> Outcome<Option<Detection>> {
     let (next, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
-    let search = || -> Outcome<Option<Caught>> {
+    let search = || -> Outcome<Option<Detection>> {
         loop {
-            let place = next.fetch_add(1, Ordering::SeqCst);
-            if place >= line.seeds_max || is_over.load(Ordering::SeqCst) {
+            let offset = next.fetch_add(1, Ordering::SeqCst);
+            if offset >= args.seeds_max || is_over.load(Ordering::SeqCst) {
                 return Ok(None);
             }
-            let seed = line.from + place;
-            let awake = Some(mutant.name.as_str());
-            if let Some(finding) = try_seed(program, awake, seed, line.seconds, mutant.fleet)? {
+            let seed = args.from + offset;
+            let active = Some(mutant.name.as_str());
+            if let Some(finding) = try_seed(program, active, seed, args.seconds, mutant.fleet)? {
                 is_over.store(true, Ordering::SeqCst);
-                return Ok(Some(Caught { seeds: place + 1, seed, finding }));
+                return Ok(Some(Detection { seeds: offset + 1, seed, finding }));
             }
         }
     };
-    let found: Vec<Outcome<Option<Caught>>> = std::thread::scope(|scope| {
-        let searches: Vec<_> = (0..line.jobs.max(1)).map(|_| scope.spawn(search)).collect();
-        let broken = || Err(Failure::new("a search panicked"));
-        searches.into_iter().map(|search| search.join().unwrap_or_else(|_| broken())).collect()
+    let results: Vec<Outcome<Option<Detection>>> = std::thread::scope(|scope| {
+        let searches: Vec<_> = (0..args.jobs.max(1)).map(|_| scope.spawn(search)).collect();
+        let panicked = || Err(Failure::new("a search panicked"));
+        searches.into_iter().map(|search| search.join().unwrap_or_else(|_| panicked())).collect()
     });
-    let mut first: Option<Caught> = None;
-    for caught in found {
+    let mut first: Option<Detection> = None;
+    for caught in results {
         if let Some(caught) = caught?
             && first.as_ref().is_none_or(|first| caught.seeds < first.seeds)
         {
@@ -298,52 +301,53 @@ fn hunt(program: &Path, mutant: &Mutant, line: &Line) -> Outcome<Option<Caught>>
 }
 
 /// The copy's program, with a mutant awake or none.
-fn copy_with(program: &Path, awake: Option<&str>) -> Command {
+fn mutant_command(program: &Path, active: Option<&str>) -> Command {
     let mut command = Command::new(program);
     command.stdin(Stdio::null()).env_remove("QUORATE_MUTANT");
-    command.envs(awake.map(|name| ("QUORATE_MUTANT", name)));
+    command.envs(active.map(|name| ("QUORATE_MUTANT", name)));
     command
 }
 
 /// Runs a scenario; gives what is wrong, if anything.
-fn try_scenario(program: &Path, awake: Option<&str>, file: &Path) -> Outcome<Option<String>> {
+fn try_scenario(program: &Path, active: Option<&str>, file: &Path) -> Outcome<Option<String>> {
     #[derive(Deserialize)]
     struct Report {
         findings: Vec<String>,
     }
-    let told = copy_with(program, awake).args(["sim-seed", "--scenario"]).arg(file).output()?;
-    Ok(match serde_json::from_slice::<Report>(&told.stdout) {
+    let output =
+        mutant_command(program, active).args(["sim-seed", "--scenario"]).arg(file).output()?;
+    Ok(match serde_json::from_slice::<Report>(&output.stdout) {
         Ok(report) => report.findings.first().map(|first| finding(first)),
-        Err(_) => Some(finding(&String::from_utf8_lossy(&told.stderr))),
+        Err(_) => Some(finding(&String::from_utf8_lossy(&output.stderr))),
     })
 }
 
 /// Replays one seed; gives what is wrong, if anything.
 fn try_seed(
     program: &Path,
-    awake: Option<&str>,
+    active: Option<&str>,
     seed: u64,
     seconds: u64,
     is_fleet: bool,
 ) -> Outcome<Option<String>> {
-    let mut replay = copy_with(program, awake);
+    let mut replay = mutant_command(program, active);
     replay.args(["sim", "--jobs", "1", "--from", &seed.to_string(), "--count", "1"]);
     replay.args(is_fleet.then_some("--fleet"));
-    let told = replay.args(["--seconds", &seconds.to_string()]).output()?;
-    if told.status.success() {
+    let output = replay.args(["--seconds", &seconds.to_string()]).output()?;
+    if output.status.success() {
         return Ok(None);
     }
     let text =
-        [String::from_utf8_lossy(&told.stdout), String::from_utf8_lossy(&told.stderr)].concat();
+        [String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr)].concat();
     Ok(Some(finding(&text)))
 }
 
 /// What `sim` says of the seed that failed, or else its last words, as a cell of a table.
 fn finding(text: &str) -> String {
-    let told = text.lines().skip_while(|line| !line.starts_with("FAILED")).nth(1);
-    let words = told.or_else(|| text.lines().rev().find(|line| !line.trim().is_empty()));
-    let words = words.unwrap_or("ended without a word").trim().replace('|', "/");
-    words.chars().take(160).collect()
+    let first = text.lines().skip_while(|line| !line.starts_with("FAILED")).nth(1);
+    let summary = first.or_else(|| text.lines().rev().find(|line| !line.trim().is_empty()));
+    let summary = summary.unwrap_or("ended without a word").trim().replace('|', "/");
+    summary.chars().take(160).collect()
 }
 
 #[cfg(test)]
@@ -365,17 +369,17 @@ mod tests {
 
     #[test]
     fn the_table_names_what_caught_a_mutant() {
-        let told = "FAILED: cluster-tests replay --seed 8\n  at 60.181 s: linearizable: a | b\n    client 0\nfigure: seeds: 1\n";
-        assert_eq!(finding(told), "at 60.181 s: linearizable: a / b");
+        let output = "FAILED: cluster-tests replay --seed 8\n  at 60.181 s: linearizable: a | b\n    client 0\nfigure: seeds: 1\n";
+        assert_eq!(finding(output), "at 60.181 s: linearizable: a / b");
         assert_eq!(finding("no such seed\n\n"), "no such seed");
         assert_eq!(finding(""), "ended without a word");
     }
 
     #[test]
-    fn an_edit_without_its_place_is_a_failure() {
+    fn edit_must_match_exactly_once() {
         let edit = Edit { file: "f".into(), find: "gone".into(), put: "x".into() };
         let (name, what, like) = ("m".to_owned(), String::new(), String::new());
-        let list = List {
+        let list = MutantList {
             mutant: vec![Mutant {
                 name,
                 what,

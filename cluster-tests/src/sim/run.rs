@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::autoscaler::rest;
-use super::clients::ground::Ground;
+use super::autoscaler::convergence;
+use super::clients::context::ClientCtx;
 use super::fault::Kind;
 use super::nemesis::Nemesis;
 use super::scenario::Step;
@@ -21,7 +21,7 @@ use crate::check::{Rules, check};
 use crate::harness::failure::Failure;
 
 /// How much of a run, in hundredths, has faults.
-const FAULTS_SHARE: u32 = 65;
+const FAULT_PHASE_PERCENT: u32 = 65;
 /// How many keys of each workload are in use at once.
 const KEYS: usize = 3;
 
@@ -94,7 +94,7 @@ pub fn run(
     steps: Vec<Step>,
     is_verbose: bool,
 ) -> Result<(Report, Vec<Line>), Failure> {
-    on_seeded_thread(setup.seed, move || whole(setup, steps, is_verbose))
+    on_seeded_thread(setup.seed, move || simulate(setup, steps, is_verbose))
 }
 
 /// Runs `work` on a new thread whose randomness follows from `seed`, and adds the real time to its report.
@@ -103,18 +103,18 @@ pub(super) fn on_seeded_thread<T: Send + 'static>(
     seed: u64,
     work: impl FnOnce() -> (Report, T) + Send + 'static,
 ) -> Result<(Report, T), Failure> {
-    let begun = Instant::now();
+    let start = Instant::now();
     let thread = std::thread::Builder::new().name("world".to_owned()).stack_size(16 << 20);
     let thread = thread.spawn(move || {
         seeded::seed(seed);
         work()
     })?;
     let (mut report, lines) = thread.join().map_err(|_| Failure::new("the run has panicked"))?;
-    report.took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+    report.took_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
     Ok((report, lines))
 }
 
-fn whole(setup: Setup, mut steps: Vec<Step>, is_verbose: bool) -> (Report, Vec<Line>) {
+fn simulate(setup: Setup, mut steps: Vec<Step>, is_verbose: bool) -> (Report, Vec<Line>) {
     let recorder = Recorder::new();
     recorder.record(Line::Head(Head {
         rng_seed: setup.seed,
@@ -123,34 +123,34 @@ fn whole(setup: Setup, mut steps: Vec<Step>, is_verbose: bool) -> (Report, Vec<L
         faults: setup.faults.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
         started: String::new(),
     }));
-    let ground = Ground::new(recorder.clone(), &setup.workloads, KEYS);
+    let ctx = ClientCtx::new(recorder.clone(), &setup.workloads, KEYS);
     let length = Duration::from_millis(setup.length_ms);
     steps.extend(setup.fleet.and_then(|plan| plan.first_cut()));
-    let mut world = World::new(setup, ground, is_verbose);
+    let mut world = World::new(setup, ctx, is_verbose);
     let mut nemesis = Nemesis::new(&world);
-    world.run_until(length * FAULTS_SHARE / 100, |world| {
-        while let Some(place) = steps.iter().position(|step| at_seconds(step.at) <= world.now) {
-            let step = steps.remove(place);
+    world.run_until(length * FAULT_PHASE_PERCENT / 100, |world| {
+        while let Some(index) = steps.iter().position(|step| at_seconds(step.at) <= world.now) {
+            let step = steps.remove(index);
             world.inject(step.fault, step.target, at_seconds(step.length));
         }
         world.upgrade_next();
-        nemesis.act(world);
+        nemesis.tick(world);
         false
     });
     world.heal_all();
     if world.setup.fleet.is_some() {
-        rest::wait_for_one_cluster(&mut world);
+        convergence::wait_for_one_cluster(&mut world);
     } else {
-        settle::wait_for_rest(&mut world);
+        settle::await_settled(&mut world);
         world.run_until(length, |_| false);
     }
     settle::end_load(&mut world);
-    settle::last_words(&mut world);
+    settle::run_final_checks(&mut world);
     let state = settle::compare_states(&mut world);
     let lines = recorder.lines();
-    judge(&mut world, &lines);
-    find_threads(&mut world);
-    let mut report = of_world(&world, &lines);
+    check_history(&mut world, &lines);
+    check_no_threads(&mut world);
+    let mut report = build_report(&world, &lines);
     report.state = state;
     (report, lines)
 }
@@ -160,27 +160,27 @@ fn at_seconds(seconds: f64) -> Duration {
 }
 
 /// Tells of machines on which something ran beside the simulation, so that the seed may give something else next time.
-fn find_threads(world: &mut World) {
+fn check_no_threads(world: &mut World) {
     let with_threads =
         world.hosts.iter().filter(|host| host.has_threads() && host.folder.is_none());
     let numbers: Vec<_> = with_threads.map(|host| host.number).collect();
     for number in numbers {
-        world.find(format!("n{number} has started a thread, which no seed governs"));
+        world.report(format!("n{number} has started a thread, which no seed governs"));
     }
 }
 
 /// Has the history judged.
-fn judge(world: &mut World, lines: &[Line]) {
-    let promised = world.setup.fleet.map(|_| world.promised(lines));
+fn check_history(world: &mut World, lines: &[Line]) {
+    let promised = world.setup.fleet.map(|_| world.guaranteed_ops(lines));
     if let Some(promised) = &promised {
         world.counts.insert("operations judged".to_owned(), promised.len() as u64);
     }
     let verdict = check(promised.as_deref().unwrap_or(lines), &rules(&world.setup));
     for finding in &verdict.findings {
-        world.find(finding.to_string());
+        world.report(finding.to_string());
     }
     for text in &verdict.undecided {
-        world.find(format!("undecided: {text}"));
+        world.report(format!("undecided: {text}"));
     }
 }
 
@@ -188,10 +188,10 @@ fn judge(world: &mut World, lines: &[Line]) {
 fn rules(setup: &Setup) -> Rules {
     let times = &setup.times;
     let has = |kind: &Kind| setup.faults.contains(kind);
-    let is_wall_off = [Kind::Skew, Kind::Strobe].iter().any(has);
+    let has_wall_skew = [Kind::Skew, Kind::Strobe].iter().any(has);
     // The first leader after a stop of all nodes takes its wall clock. One whose monotonic clock runs at another rate or stands
     // still takes the deadlines with it.
-    let is_unbounded = has(&Kind::Rate) || has(&Kind::Freeze) || setup.is_durable && is_wall_off;
+    let is_unbounded = has(&Kind::Rate) || has(&Kind::Freeze) || setup.is_durable && has_wall_skew;
     Rules {
         expiry_epsilon_ms: if is_unbounded {
             400_000_000
@@ -205,7 +205,7 @@ fn rules(setup: &Setup) -> Rules {
     }
 }
 
-fn of_world(world: &World, lines: &[Line]) -> Report {
+fn build_report(world: &World, lines: &[Line]) -> Report {
     let trace = world.network.trace();
     let mut report = Report {
         seed: world.setup.seed,
@@ -216,7 +216,7 @@ fn of_world(world: &World, lines: &[Line]) -> Report {
         skipped: world.skipped.clone(),
         counts: world.counts.clone(),
         elections: world.elections() as u64,
-        judged: world.judged(),
+        judged: world.checked(),
         datagrams: trace.sent,
         trace: trace.digest,
         contents: trace.contents,

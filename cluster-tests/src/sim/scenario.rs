@@ -83,14 +83,14 @@ impl Scenario {
     /// When it cannot be read, or is no scenario.
     pub fn read(path: &Path) -> Outcome<Self> {
         let text = std::fs::read_to_string(path)?;
-        let wrong = |error: toml::de::Error| Failure::new(error.to_string());
-        toml::from_str(&text).map_err(|error| wrong(error).during(path.display()))
+        let parse_failure = |error: toml::de::Error| Failure::new(error.to_string());
+        toml::from_str(&text).map_err(|error| parse_failure(error).during(path.display()))
     }
 
     /// What is decided beforehand.
     #[must_use]
     pub fn setup(&self) -> Setup {
-        let mut setup = Setup::draw(self.seed, Duration::from_secs(self.seconds));
+        let mut setup = Setup::from_seed(self.seed, Duration::from_secs(self.seconds));
         if self.is_pair {
             setup = Setup { has_journals: self.has_journals, ..setup.into_pair() };
         }
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_scenario_can_be_read_and_sets_what_it_says() {
+    fn every_scenario_parses_and_applies_its_overrides() {
         let files = files().expect("a folder");
         assert!(!files.is_empty());
         for file in files {

@@ -19,21 +19,21 @@ use super::restarts;
 use super::run::Report;
 use super::scenario::{self, Scenario};
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::figures::{exit, figure, note};
+use crate::harness::figures::{exit_code, figure, note};
 use crate::jepsen::nemesis::faketime;
 
 /// How much address space a seed may use, in KiB.
 const MEMORY_MAX: u64 = 4 * 1024 * 1024;
 /// How many times as fast the machine's clocks run for the second of two runs.
-const HURRY: u32 = 100_000;
+const CLOCK_SPEEDUP: u32 = 100_000;
 /// How often progress is told.
-const PROGRESS: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How many of the slowest seeds are named.
-const SLOWEST: usize = 5;
+const SLOWEST_COUNT: usize = 5;
 
 /// Runs whole clusters in one thread each, from seeds.
 #[derive(Debug, Args)]
-pub struct Line {
+pub struct SimArgs {
     /// The first seed
     #[arg(long, default_value_t = 1)]
     from: u64,
@@ -115,16 +115,16 @@ impl fmt::Display for Job {
 #[derive(Debug, Default)]
 struct Tally {
     seeds: u64,
-    broken: Vec<String>,
-    unequal: Vec<String>,
+    failed_jobs: Vec<String>,
+    divergent_jobs: Vec<String>,
     virtual_ms: u64,
     took_ms: u64,
     ok: u64,
     failed: u64,
     unknown: u64,
-    heard: u64,
+    received: u64,
     elections: u64,
-    judged: u64,
+    checked: u64,
     datagrams: u64,
     nodes: BTreeMap<usize, u64>,
     faults: BTreeMap<String, u64>,
@@ -137,77 +137,77 @@ struct Tally {
 ///
 /// # Errors
 /// When no process can be started.
-pub async fn run(line: &Line) -> Outcome<ExitCode> {
-    let count = line.from..line.from.saturating_add(line.count);
-    let seeds = line.seeds.clone().unwrap_or(count);
+pub async fn run(args: &SimArgs) -> Outcome<ExitCode> {
+    let count = args.from..args.from.saturating_add(args.count);
+    let seeds = args.seeds.clone().unwrap_or(count);
     let mut total = seeds.end.saturating_sub(seeds.start);
-    let (seconds, is_fleet) = (line.seconds, line.fleet);
+    let (seconds, is_fleet) = (args.seconds, args.fleet);
     let mut jobs: Box<dyn Iterator<Item = Job>> =
         Box::new(seeds.clone().map(move |seed| Job::Seed { seed, seconds, is_fleet }));
-    if line.restarts {
-        let names = if line.scenarios {
+    if args.restarts {
+        let names = if args.scenarios {
             restarts::named_plans()
-        } else if line.orders {
-            restarts::order_plans(line.seeds.clone().unwrap_or(0..u64::MAX))
+        } else if args.orders {
+            restarts::order_plans(args.seeds.clone().unwrap_or(0..u64::MAX))
         } else {
             restarts::random_plans(seeds)
         };
         total = names.len() as u64;
         jobs = Box::new(names.into_iter().map(Job::Plan));
-    } else if line.scenarios {
+    } else if args.scenarios {
         let mut files = scenario::files()?;
         files.retain(|file| !is_fleet || Scenario::read(file).is_ok_and(|it| it.fleet.is_some()));
         total = files.len() as u64;
         jobs = Box::new(files.into_iter().map(Job::Scenario));
     }
-    let clock = line.twice.then(hurried);
-    let hogs: Vec<Child> = (0..line.hogs).map(|_| hog()).collect::<Outcome<_>>()?;
-    let begun = Instant::now();
-    let (mut tasks, mut tally, mut told) = (JoinSet::new(), Tally::default(), begun);
+    let clock = args.twice.then(fast_clock_env);
+    let hogs: Vec<Child> = (0..args.hogs).map(|_| spawn_cpu_hog()).collect::<Outcome<_>>()?;
+    let start = Instant::now();
+    let (mut tasks, mut tally, mut last_progress) = (JoinSet::new(), Tally::default(), start);
     loop {
-        let is_time_left = line.budget.is_none_or(|most| begun.elapsed().as_secs() < most);
-        while is_time_left && tasks.len() < line.jobs.max(1) {
+        let is_time_left = args.budget.is_none_or(|budget| start.elapsed().as_secs() < budget);
+        while is_time_left && tasks.len() < args.jobs.max(1) {
             let Some(job) = jobs.next() else { break };
-            let patience = Duration::from_secs(line.patience);
-            tasks.spawn(whole(job, patience, clock.clone()));
+            let time_limit = Duration::from_secs(args.patience);
+            tasks.spawn(run_job(job, time_limit, clock.clone()));
         }
         let Some(ended) = tasks.join_next().await else { break };
         let (job, report, is_equal) = ended.map_err(|error| Failure::new(error.to_string()))?;
-        tally.take(&job, &report, is_equal);
-        if told.elapsed() >= PROGRESS {
-            told = Instant::now();
-            let (done, broken) = (tally.seeds, tally.broken.len());
-            note(format!("{done} of {total} seeds, {broken} with findings, {:?}", begun.elapsed()));
+        tally.record(&job, &report, is_equal);
+        if last_progress.elapsed() >= PROGRESS_INTERVAL {
+            last_progress = Instant::now();
+            let (done, failed) = (tally.seeds, tally.failed_jobs.len());
+            note(format!("{done} of {total} seeds, {failed} with findings, {:?}", start.elapsed()));
         }
     }
     drop(hogs);
-    tally.tell(line, begun.elapsed());
-    Ok(exit(tally.broken.len() + tally.unequal.len()))
+    tally.print(args, start.elapsed());
+    Ok(exit_code(tally.failed_jobs.len() + tally.divergent_jobs.len()))
 }
 
 /// Runs a seed, twice if it is to be compared.
-async fn whole(job: Job, patience: Duration, twice: Option<Clock>) -> (Job, Report, bool) {
-    let of_failure = |failure: Failure| Report {
+async fn run_job(job: Job, time_limit: Duration, twice: Option<ClockEnv>) -> (Job, Report, bool) {
+    let failure_report = |failure: Failure| Report {
         seed: if let Job::Seed { seed, .. } = job { seed } else { 0 },
         findings: vec![failure.to_string()],
         ..Report::default()
     };
-    let first = one(&job, patience, &[]).await.unwrap_or_else(of_failure);
+    let first = run_in_child(&job, time_limit, &[]).await.unwrap_or_else(failure_report);
     let mut is_equal = true;
     if let Some(clock) = twice {
-        let second = one(&job, patience, &clock).await.unwrap_or_else(of_failure);
+        let second = run_in_child(&job, time_limit, &clock).await.unwrap_or_else(failure_report);
         is_equal = first.digests() == second.digests() && first.findings == second.findings;
     }
     (job, first, is_equal)
 }
 
 /// What is set in the environment of the process of a second run, so that the machine's clocks run otherwise for it.
-type Clock = Vec<(&'static str, String)>;
+type ClockEnv = Vec<(&'static str, String)>;
 
 /// A clock by which the machine seems to be so slow that a simulation takes days.
-fn hurried() -> Clock {
+fn fast_clock_env() -> ClockEnv {
     match faketime() {
-        Ok(library) => vec![("LD_PRELOAD", library), ("FAKETIME", format!("+0 x{HURRY}"))],
+        Ok(library) => vec![("LD_PRELOAD", library), ("FAKETIME", format!("+0 x{CLOCK_SPEEDUP}"))],
         Err(reason) => {
             note(format!("left out: another clock for the second of two runs, because {reason}"));
             Vec::new()
@@ -216,16 +216,20 @@ fn hurried() -> Clock {
 }
 
 /// Runs a seed in a process of its own.
-async fn one(job: &Job, patience: Duration, clock: &[(&str, String)]) -> Outcome<Report> {
+async fn run_in_child(
+    job: &Job,
+    time_limit: Duration,
+    clock: &[(&str, String)],
+) -> Outcome<Report> {
     let program = std::env::current_exe()?;
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -v \"$0\" && exec \"$@\"", &MEMORY_MAX.to_string()]);
     command.arg(program).arg("sim-seed").args(job.arguments());
     command.envs(clock.iter().map(|(name, value)| (name, value)));
     command.stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(patience, command.output());
+    let output = timeout(time_limit, command.output());
     let output =
-        output.await.map_err(|_| Failure::new(format!("not done after {patience:?}")))??;
+        output.await.map_err(|_| Failure::new(format!("not done after {time_limit:?}")))??;
     let text = String::from_utf8_lossy(&output.stdout);
     let report = text.lines().last().and_then(|line| serde_json::from_str(line).ok());
     report.ok_or_else(|| {
@@ -237,22 +241,22 @@ async fn one(job: &Job, patience: Duration, clock: &[(&str, String)]) -> Outcome
 }
 
 /// A process that keeps a processor busy.
-fn hog() -> Outcome<Child> {
+fn spawn_cpu_hog() -> Outcome<Child> {
     let mut command = Command::new("sh");
     command.args(["-c", "while :; do :; done"]).stdin(Stdio::null()).kill_on_drop(true);
     Ok(command.spawn()?)
 }
 
 impl Tally {
-    fn take(&mut self, job: &Job, report: &Report, is_equal: bool) {
+    fn record(&mut self, job: &Job, report: &Report, is_equal: bool) {
         self.seeds += 1;
         if !report.findings.is_empty() {
-            self.broken.push(job.to_string());
+            self.failed_jobs.push(job.to_string());
             note(format!("FAILED: cluster-tests replay {job}"));
             report.findings.iter().take(4).for_each(|finding| note(format!("  {finding}")));
         }
         if !is_equal {
-            self.unequal.push(job.to_string());
+            self.divergent_jobs.push(job.to_string());
             note(format!("two runs differ: {job}"));
         }
         self.virtual_ms += report.virtual_ms;
@@ -260,9 +264,9 @@ impl Tally {
         self.ok += report.ok;
         self.failed += report.failed;
         self.unknown += report.unknown;
-        self.heard += report.heard;
+        self.received += report.heard;
         self.elections += report.elections;
-        self.judged += report.judged;
+        self.checked += report.judged;
         self.datagrams += report.datagrams;
         *self.nodes.entry(report.nodes).or_default() += 1;
         for (kind, count) in &report.faults {
@@ -271,52 +275,56 @@ impl Tally {
         for (kind, count) in &report.skipped {
             *self.skipped.entry(kind.clone()).or_default() += count;
         }
-        for (what, count) in &report.counts {
-            *self.counts.entry(what.clone()).or_default() += count;
+        for (name, count) in &report.counts {
+            *self.counts.entry(name.clone()).or_default() += count;
         }
         self.slowest.push((report.took_ms, report.seed));
         self.slowest.sort_unstable_by(|a, b| b.cmp(a));
-        self.slowest.truncate(SLOWEST);
+        self.slowest.truncate(SLOWEST_COUNT);
     }
 
-    fn tell(&self, line: &Line, took: Duration) {
+    fn print(&self, args: &SimArgs, took: Duration) {
         let list = |counts: &BTreeMap<String, u64>| {
             let texts: Vec<_> =
                 counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
             texts.join(", ")
         };
         let nodes: Vec<_> = self.nodes.iter().map(|(nodes, n)| format!("{nodes}: {n}")).collect();
-        let hours = self.virtual_ms / 36_000;
+        let centihours = self.virtual_ms / 36_000;
         figure(format!(
             "seeds: {} of {} s, {} with findings",
             self.seeds,
-            if line.restarts { self.virtual_ms / self.seeds.max(1) / 1_000 } else { line.seconds },
-            self.broken.len()
+            if args.restarts { self.virtual_ms / self.seeds.max(1) / 1_000 } else { args.seconds },
+            self.failed_jobs.len()
         ));
-        figure(format!("virtual hours: {}.{:02} in {took:.1?}", hours / 100, hours % 100));
+        figure(format!(
+            "virtual hours: {}.{:02} in {took:.1?}",
+            centihours / 100,
+            centihours % 100
+        ));
         let per_seed = self.took_ms / self.seeds.max(1);
         figure(format!("real time: {per_seed} ms a seed, slowest (ms, seed): {:?}", self.slowest));
         let (ok, failed, unknown) = (self.ok, self.failed, self.unknown);
         figure(format!("operations: {ok} ok, {failed} failed, {unknown} unknown"));
-        figure(format!("messages heard: {}", self.heard));
+        figure(format!("messages heard: {}", self.received));
         figure(format!("datagrams: {}", self.datagrams));
         figure(format!("elections: {}", self.elections));
-        figure(format!("votes, entries and applications judged: {}", self.judged));
+        figure(format!("votes, entries and applications judged: {}", self.checked));
         figure(format!("nodes at first (seeds): {}", nodes.join(", ")));
         figure(format!("faults: {}", list(&self.faults)));
         figure(format!("faults that could not be: {}", list(&self.skipped)));
         if !self.counts.is_empty() {
             figure(format!("in fleets: {}", list(&self.counts)));
         }
-        if line.twice {
-            let (seeds, unequal) = (self.seeds, self.unequal.len());
+        if args.twice {
+            let (seeds, unequal) = (self.seeds, self.divergent_jobs.len());
             figure(format!("run twice: {seeds}, {unequal} of them not equal"));
         }
-        if !self.broken.is_empty() {
-            figure(format!("with findings: {:?}", self.broken));
+        if !self.failed_jobs.is_empty() {
+            figure(format!("with findings: {:?}", self.failed_jobs));
         }
-        if !self.unequal.is_empty() {
-            figure(format!("whose runs differ: {:?}", self.unequal));
+        if !self.divergent_jobs.is_empty() {
+            figure(format!("whose runs differ: {:?}", self.divergent_jobs));
         }
     }
 }

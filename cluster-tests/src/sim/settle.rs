@@ -20,29 +20,29 @@ use super::world::World;
 use crate::check::history::{Answer, Call, Line, Outcome};
 
 /// How long the cluster may take to come to rest, beside the time after which a silent voter is replaced.
-const REST_MAX: Duration = Duration::from_secs(15);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a fresh write, a read or a message may take then.
-const SERVED_MAX: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The channel of the last messages.
-const LAST_CHANNEL: &[u8] = b"last-words";
+const FINAL_CHECK_CHANNEL: &[u8] = b"last-words";
 /// How long a look at all keys of all nodes may take.
-const DUMP_MAX: Duration = Duration::from_millis(500);
+const DUMP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Waits until all is well; notes a finding if it is not in time.
-pub fn wait_for_rest(world: &mut World) {
-    let begun = world.now;
-    let until = begun + REST_MAX + Duration::from_millis(world.setup.times.replace_after);
-    if world.run_until(until, |world| unrest(world).is_none()) {
-        let took = world.now - begun;
-        world.note(format!("at rest after {took:?}"));
-    } else if let Some(why) = unrest(world) {
-        let says = says(world);
-        world.find(format!("no rest within {:?}: {why}; {says}", until - begun));
+pub fn await_settled(world: &mut World) {
+    let start = world.now;
+    let until = start + SETTLE_TIMEOUT + Duration::from_millis(world.setup.times.replace_after);
+    if world.run_until(until, |world| unsettled_reason(world).is_none()) {
+        let took = world.now - start;
+        world.log(format!("at rest after {took:?}"));
+    } else if let Some(reason) = unsettled_reason(world) {
+        let nodes = describe_nodes(world);
+        world.report(format!("no rest within {:?}: {reason}; {nodes}", until - start));
     }
 }
 
 /// What every node says, for people.
-pub(super) fn says(world: &World) -> String {
+pub(super) fn describe_nodes(world: &World) -> String {
     let statuses = world.statuses().into_iter().map(|(number, status)| {
         let raft = &status.raft;
         let (state, reason) = (&status.node.state, &status.node.reason);
@@ -65,8 +65,8 @@ pub(super) fn says(world: &World) -> String {
 }
 
 /// Why the cluster is not at rest; none if it is.
-pub(super) fn unrest(world: &World) -> Option<String> {
-    if !world.is_whole() {
+pub(super) fn unsettled_reason(world: &World) -> Option<String> {
+    if !world.all_ready() {
         return Some("not every node serves".to_owned());
     }
     let statuses = world.statuses();
@@ -75,10 +75,11 @@ pub(super) fn unrest(world: &World) -> Option<String> {
     if leaders.len() != 1 {
         return Some(format!("leaders: {leaders:?}"));
     }
-    let seen: BTreeSet<_> = statuses.iter().map(|(_, status)| status.raft.leader).collect();
+    let known_leaders: BTreeSet<_> =
+        statuses.iter().map(|(_, status)| status.raft.leader).collect();
     let formations: BTreeSet<_> = statuses.iter().map(|(_, s)| &s.cluster.formation).collect();
     let voters: BTreeSet<_> = statuses.iter().map(|(_, status)| &status.voters).collect();
-    if seen.len() != 1 || formations.len() != 1 || voters.len() != 1 {
+    if known_leaders.len() != 1 || formations.len() != 1 || voters.len() != 1 {
         return Some("they disagree on leader, formation or voters".to_owned());
     }
     let alive: BTreeSet<_> = statuses.iter().map(|(_, status)| status.node.id).collect();
@@ -88,13 +89,13 @@ pub(super) fn unrest(world: &World) -> Option<String> {
     let expected = expected - usize::from(expected > 2 && expected.is_multiple_of(2));
     // A fleet has five voters where it has the machines for them.
     let is_five = world.setup.fleet.is_some() && voters.len() == 5;
-    let are_living = voters.iter().all(|voter| alive.contains(voter));
+    let all_alive = voters.iter().all(|voter| alive.contains(voter));
     // Two or four that all vote bear no more failures without a dead voter, so it keeps its vote until a node comes.
-    let keeps_a_dead_one = world.setup.fleet.is_some()
+    let keeps_dead_voter = world.setup.fleet.is_some()
         && alive.len().is_multiple_of(2)
         && voters.len() == alive.len() + 1
         && alive.iter().all(|node| voters.contains(node));
-    if !(are_living && (voters.len() == expected || is_five) || keeps_a_dead_one) {
+    if !(all_alive && (voters.len() == expected || is_five) || keeps_dead_voter) {
         return Some(format!("{} voters, expected {expected} of the living", voters.len()));
     }
     if let Some((number, status)) =
@@ -108,38 +109,40 @@ pub(super) fn unrest(world: &World) -> Option<String> {
 
 /// Ends the load. Everything that is under way must end too, and a node behind a slow link must catch up.
 pub fn end_load(world: &mut World) {
-    world.ground.stop();
-    let wait = Duration::from_millis(3 * world.setup.patience) + SERVED_MAX;
-    if !world.run_until(world.now + wait, |world| world.ground.under_way() == 0) {
-        let left = world.ground.under_way();
-        world.find(format!("{left} operations are stuck after {wait:?}"));
+    world.ctx.stop();
+    let wait = Duration::from_millis(3 * world.setup.patience) + REQUEST_TIMEOUT;
+    if !world.run_until(world.now + wait, |world| world.ctx.in_flight() == 0) {
+        let pending = world.ctx.in_flight();
+        world.report(format!("{pending} operations are stuck after {wait:?}"));
     }
     let applied = |world: &World| -> Vec<u64> {
         world.statuses().iter().map(|(_, status)| status.raft.applied).collect()
     };
     let goal = applied(world).into_iter().max().unwrap_or(0);
-    let have_all = |world: &World| applied(world).into_iter().all(|index| index >= goal);
-    if !world.run_until(world.now + REST_MAX, |world| have_all(world)) {
-        let says = says(world);
-        world.find(format!("a node has not applied entry {goal} within {REST_MAX:?}; {says}"));
+    let is_caught_up = |world: &World| applied(world).into_iter().all(|index| index >= goal);
+    if !world.run_until(world.now + SETTLE_TIMEOUT, |world| is_caught_up(world)) {
+        let nodes = describe_nodes(world);
+        world.report(format!(
+            "a node has not applied entry {goal} within {SETTLE_TIMEOUT:?}; {nodes}"
+        ));
     }
 }
 
 /// Has every node write, read and publish, and waits until all have done so.
-pub fn last_words(world: &mut World) {
+pub fn run_final_checks(world: &mut World) {
     let expected = world.statuses().len();
     let finished = Arc::new(Mutex::new(0));
     let subscribed = Arc::new(tokio::sync::Barrier::new(expected.max(1)));
-    let mut keys = keys(world);
+    let mut keys = used_keys(world);
     // In a fleet, a read may take a long round trip, and older keys are not judged.
-    keys.retain(|(key, _)| world.setup.fleet.is_none() || world.ground.is_in_use(key));
+    keys.retain(|(key, _)| world.setup.fleet.is_none() || world.ctx.is_in_use(key));
     let keys = Arc::new(keys);
     let machines: Vec<usize> = world.statuses().into_iter().map(|(number, _)| number).collect();
-    for (place, number) in machines.iter().enumerate() {
-        let task = LastWords {
-            ground: world.ground.clone(),
+    for (index, number) in machines.iter().enumerate() {
+        let task = FinalCheck {
+            ctx: world.ctx.clone(),
             node: u8::try_from(*number).unwrap_or(u8::MAX),
-            place,
+            index,
             nodes: expected,
             keys: Arc::clone(&keys),
             subscribed: Arc::clone(&subscribed),
@@ -151,14 +154,14 @@ pub fn last_words(world: &mut World) {
         });
     }
     let count = || *finished.lock().unwrap_or_else(PoisonError::into_inner);
-    if !world.run_until(world.now + 5 * SERVED_MAX, |_| count() == expected) {
-        world.find(format!("{} of {expected} nodes have said their last words", count()));
+    if !world.run_until(world.now + 5 * REQUEST_TIMEOUT, |_| count() == expected) {
+        world.report(format!("{} of {expected} nodes have said their last words", count()));
     }
 }
 
 /// All keys that were used, with how each is read.
-fn keys(world: &World) -> Vec<(String, Call)> {
-    let lines = world.ground.recorder().lines();
+fn used_keys(world: &World) -> Vec<(String, Call)> {
+    let lines = world.ctx.recorder().lines();
     let mut keys = BTreeMap::new();
     for line in &lines {
         let Line::Operation(operation) = line else { continue };
@@ -181,84 +184,92 @@ fn keys(world: &World) -> Vec<(String, Call)> {
 }
 
 /// What one node has to do at the end.
-struct LastWords {
-    ground: super::clients::ground::Ground,
+struct FinalCheck {
+    ctx: super::clients::context::ClientCtx,
     node: u8,
-    place: usize,
+    index: usize,
     nodes: usize,
     keys: Arc<Vec<(String, Call)>>,
     subscribed: Arc<tokio::sync::Barrier>,
 }
 
-impl LastWords {
+impl FinalCheck {
     async fn run(self, node: &Node) {
         self.write(node).await;
         for (at, (key, call)) in self.keys.iter().enumerate() {
             // Each key at two nodes.
-            if at % self.nodes == self.place || (at + 1) % self.nodes == self.place {
+            if at % self.nodes == self.index || (at + 1) % self.nodes == self.index {
                 self.read(node, key, call).await;
             }
         }
-        if self.place == 0 {
-            super::clients::jobs::check(node, &self.ground, SERVED_MAX).await;
+        if self.index == 0 {
+            super::clients::jobs::check(node, &self.ctx, REQUEST_TIMEOUT).await;
         }
-        self.speak(node).await;
+        self.check_pubsub(node).await;
     }
 
     async fn write(&self, node: &Node) {
         let key = format!("last-{}", self.node);
-        let call = Call::Write(self.ground.value());
-        self.must(node, &key, call, |answer| matches!(answer, Answer::None)).await;
+        let call = Call::Write(self.ctx.next_value());
+        self.expect_ok(node, &key, call, |answer| matches!(answer, Answer::None)).await;
         let read = Call::Read;
-        self.must(node, &key, read, |answer| matches!(answer, Answer::Value(Some(_)))).await;
+        self.expect_ok(node, &key, read, |answer| matches!(answer, Answer::Value(Some(_)))).await;
     }
 
     async fn read(&self, node: &Node, key: &str, call: &Call) {
-        self.must(node, key, call.clone(), |_| true).await;
+        self.expect_ok(node, key, call.clone(), |_| true).await;
     }
 
     /// Does what must work now.
-    async fn must(&self, node: &Node, key: &str, call: Call, is_right: impl Fn(&Answer) -> bool) {
-        let client = self.ground.client();
-        let _under_way = self.ground.begin();
-        let recorder = self.ground.recorder();
-        let pending = recorder.invoke(client, self.node, key, call.clone(), self.ground.moment());
-        let outcome = perform(node, client, key, &call, SERVED_MAX).await;
+    async fn expect_ok(
+        &self,
+        node: &Node,
+        key: &str,
+        call: Call,
+        is_valid: impl Fn(&Answer) -> bool,
+    ) {
+        let client = self.ctx.next_client();
+        let _in_flight = self.ctx.begin();
+        let recorder = self.ctx.recorder();
+        let pending = recorder.invoke(client, self.node, key, call.clone(), self.ctx.stamp());
+        let outcome = perform(node, client, key, &call, REQUEST_TIMEOUT).await;
         match &outcome {
-            Outcome::Ok(answer) if is_right(answer) => {}
+            Outcome::Ok(answer) if is_valid(answer) => {}
             other => {
                 let n = self.node;
-                self.ground.find(format!("at rest, n{n}: {key} {call:?} gave {other:?}"));
+                self.ctx.report(format!("at rest, n{n}: {key} {call:?} gave {other:?}"));
             }
         }
-        pending.complete(outcome, None, self.ground.moment());
+        pending.complete(outcome, None, self.ctx.stamp());
     }
 
     /// Publishes once every node listens, and waits for what every node publishes.
-    async fn speak(&self, node: &Node) {
+    async fn check_pubsub(&self, node: &Node) {
         let subscriber = node.subscriber();
-        let Ok(subscription) = subscriber.subscribe(Kind::Channel, LAST_CHANNEL) else {
-            return self.ground.find(format!("at rest, n{}: no subscription", self.node));
+        let Ok(subscription) = subscriber.subscribe(Kind::Channel, FINAL_CHECK_CHANNEL) else {
+            return self.ctx.report(format!("at rest, n{}: no subscription", self.node));
         };
         subscription.in_effect().await;
         self.subscribed.wait().await;
         let payload = Bytes::from(vec![self.node]);
-        if node.publish(Kind::Channel, LAST_CHANNEL, payload).is_err() {
-            return self.ground.find(format!("at rest, n{}: nothing can be published", self.node));
+        if node.publish(Kind::Channel, FINAL_CHECK_CHANNEL, payload).is_err() {
+            return self.ctx.report(format!("at rest, n{}: nothing can be published", self.node));
         }
-        let mut heard = BTreeSet::new();
+        let mut received = BTreeSet::new();
         let all = async {
-            while heard.len() < self.nodes {
+            while received.len() < self.nodes {
                 match subscriber.receive().await {
-                    Ok(delivery) => heard.extend(delivery.message().map(|message| message.payload)),
+                    Ok(delivery) => {
+                        received.extend(delivery.message().map(|message| message.payload))
+                    }
                     Err(_) => return,
                 }
             }
         };
-        let in_time = tokio::time::timeout(SERVED_MAX, all).await.is_ok();
-        if !in_time || heard.len() < self.nodes {
-            let (n, few, all) = (self.node, heard.len(), self.nodes);
-            self.ground.find(format!("at rest, n{n} heard {few} of {all} nodes"));
+        let in_time = tokio::time::timeout(REQUEST_TIMEOUT, all).await.is_ok();
+        if !in_time || received.len() < self.nodes {
+            let (n, count, all) = (self.node, received.len(), self.nodes);
+            self.ctx.report(format!("at rest, n{n} heard {count} of {all} nodes"));
         }
     }
 }
@@ -276,24 +287,24 @@ pub fn compare_states(world: &mut World) -> u64 {
         let before = applied(world);
         let dumps = dump_all(world);
         let distinct: BTreeSet<&String> = dumps.values().collect();
-        let is_whole = dumps.len() == world.statuses().len();
+        let is_complete = dumps.len() == world.statuses().len();
         // A clock that ran ahead takes long to come back, and each look writes entries meanwhile. Equal states are equal all the same.
-        if !is_whole || (distinct.len() > 1 && applied(world) != before) {
+        if !is_complete || (distinct.len() > 1 && applied(world) != before) {
             continue;
         }
         if distinct.len() > 1 {
-            world.find(format!("states differ at equal positions: {dumps:?}"));
+            world.report(format!("states differ at equal positions: {dumps:?}"));
         }
         return distinct.first().map_or(0, |dump| super::run::digest(dump.as_bytes()));
     }
-    let says = says(world);
-    world.find(format!("the nodes never had applied equally much: {says}"));
+    let nodes = describe_nodes(world);
+    world.report(format!("the nodes never had applied equally much: {nodes}"));
     0
 }
 
 /// Takes what each node has of each key. A node that meets a key whose time has passed by its own reckoning asks the log first.
 fn dump_all(world: &mut World) -> BTreeMap<usize, String> {
-    let mut keys = keys(world);
+    let mut keys = used_keys(world);
     keys.retain(|(key, _)| !key.starts_with(&name_of(Workload::PubSub)));
     let keys = Arc::new(keys);
     let dumps = Arc::new(Mutex::new(BTreeMap::new()));
@@ -306,7 +317,7 @@ fn dump_all(world: &mut World) -> BTreeMap<usize, String> {
             dumps.lock().unwrap_or_else(PoisonError::into_inner).insert(number, text);
         });
     }
-    let until = world.now + DUMP_MAX;
+    let until = world.now + DUMP_TIMEOUT;
     world.run_until(until, |_| dumps.lock().unwrap_or_else(PoisonError::into_inner).len() == count);
     std::mem::take(&mut *dumps.lock().unwrap_or_else(PoisonError::into_inner))
 }
@@ -321,8 +332,8 @@ async fn dump(node: &Node, keys: &[(String, Call)]) -> String {
     for (key, call) in keys {
         let Some(command) = super::clients::perform::command(key, call) else { continue };
         let mut requests = vec![Request::One(Operation::new(0, command))];
-        if let Ok(ends) = Command::parse(&["PEXPIRETIME".into(), Bytes::from(key.clone())]) {
-            requests.push(Request::One(Operation::new(0, ends)));
+        if let Ok(expiry) = Command::parse(&["PEXPIRETIME".into(), Bytes::from(key.clone())]) {
+            requests.push(Request::One(Operation::new(0, expiry)));
         }
         let replies = node.read(&requests, Consistency::Local).await.unwrap_or_default();
         let replies: Vec<Reply> = replies.into_iter().map(sorted).collect();

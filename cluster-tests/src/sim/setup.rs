@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::autoscaler::Plan;
 use super::fault::Kind;
 use super::levels::Upgrade;
-use crate::harness::chance::Chance;
+use crate::harness::rng::Rng;
 
 /// What clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ pub struct Times {
 
 /// How datagrams fare without a fault, in microseconds and thousandths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wire {
+pub struct LinkProfile {
     /// How long each takes at least.
     pub delay_us: u64,
     /// How much longer it may take.
@@ -80,7 +80,7 @@ pub struct Wire {
     pub duplication: u32,
 }
 
-impl Wire {
+impl LinkProfile {
     /// As the network takes it.
     #[must_use]
     pub fn link(self) -> Link {
@@ -126,7 +126,7 @@ pub struct Setup {
     /// How long a client waits, in milliseconds.
     pub patience: u64,
     /// How datagrams fare without a fault.
-    pub wire: Wire,
+    pub wire: LinkProfile,
     /// What may go wrong.
     pub faults: Vec<Kind>,
     /// The time between two faults, on average, in milliseconds.
@@ -154,18 +154,18 @@ pub struct Setup {
 }
 
 /// Tells yes in `percent` of a hundred cases.
-pub fn odds(chance: &mut Chance, percent: usize) -> bool {
-    chance.below(100) < percent
+pub fn odds(rng: &mut Rng, percent: usize) -> bool {
+    rng.below(100) < percent
 }
 
 /// Draws one of the choices by their weights.
-pub fn weighted<T: Copy>(chance: &mut Chance, choices: &[(usize, T)]) -> Option<T> {
-    let mut at = chance.below(choices.iter().map(|(weight, _)| weight).sum());
+pub fn weighted<T: Copy>(rng: &mut Rng, choices: &[(usize, T)]) -> Option<T> {
+    let mut roll = rng.below(choices.iter().map(|(weight, _)| weight).sum());
     for (weight, choice) in choices {
-        if at < *weight {
+        if roll < *weight {
             return Some(*choice);
         }
-        at -= weight;
+        roll -= weight;
     }
     None
 }
@@ -173,24 +173,24 @@ pub fn weighted<T: Copy>(chance: &mut Chance, choices: &[(usize, T)]) -> Option<
 impl Setup {
     /// Draws a setup.
     #[must_use]
-    pub fn draw(seed: u64, length: Duration) -> Self {
-        let mut root = Chance::new(Some(seed));
-        let (mut shape, mut times, mut sizes) = (root.branch(), root.branch(), root.branch());
-        let (mut wire, mut faults, mut load) = (root.branch(), root.branch(), root.branch());
-        let mut jobs = root.branch();
+    pub fn from_seed(seed: u64, length: Duration) -> Self {
+        let mut root = Rng::new(Some(seed));
+        let (mut shape, mut times, mut sizes) = (root.fork(), root.fork(), root.fork());
+        let (mut wire, mut faults, mut load) = (root.fork(), root.fork(), root.fork());
+        let mut jobs = root.fork();
         let sizes_of_clusters = [(55, 3), (5, 4), (30, 5), (3, 6), (7, 7)];
         let nodes = weighted(&mut shape, &sizes_of_clusters).unwrap_or(3);
         let is_durable = odds(&mut shape, 55);
         let voters_target = if nodes >= 5 && odds(&mut shape, 60) { 5 } else { 3 };
-        let times = draw_times(&mut times);
+        let times = random_times(&mut times);
         let is_one_machine = odds(&mut shape, 20);
         let spares = if odds(&mut shape, 30) { 1 } else { 0 };
-        let is_pair = odds(&mut root.branch(), 10);
-        let mut machines = root.branch();
+        let is_pair = odds(&mut root.fork(), 10);
+        let mut machines = root.fork();
         let has_freezes = odds(&mut machines, 25);
         let upgrades =
             [(70, None), (15, Some(Upgrade::Program)), (15, Some(Upgrade::ProgramAndTimes))];
-        let mut drawn = Self {
+        let mut setup = Self {
             seed,
             length_ms: u64::try_from(length.as_millis()).unwrap_or(u64::MAX),
             nodes,
@@ -205,31 +205,31 @@ impl Setup {
             prunes_max: sizes.pick(&[1, 3, 65_536, 65_536]).unwrap_or(65_536),
             request_timeout: sizes.pick(&[2_000, 5_000, 10_000]).unwrap_or(5_000),
             patience: sizes.pick(&[800, 3_000, 6_000]).unwrap_or(3_000),
-            wire: draw_wire(&mut wire),
+            wire: random_link_profile(&mut wire),
             faults: Kind::ALL
                 .into_iter()
                 .filter(|kind| odds(&mut faults, 50) && (is_durable || !kind.needs_disk()))
                 .collect(),
             fault_every: faults.pick(&[600, 1_500, 4_000]).unwrap_or(1_500),
-            workloads: draw_workloads(&mut load),
+            workloads: random_workloads(&mut load),
             has_jobs: odds(&mut jobs, 40),
             has_rushes: odds(&mut jobs, 60),
             has_leader_lease: !has_freezes || odds(&mut machines, 40),
-            upgrade: weighted(&mut root.branch(), &upgrades).flatten(),
+            upgrade: weighted(&mut root.fork(), &upgrades).flatten(),
             has_newer_commands: false,
             eviction: None,
             clients: 1 + load.below(3),
             rate: 30 + load.below(51) as u64,
             fleet: None,
         };
-        drawn.faults.extend(has_freezes.then_some(Kind::Freeze));
+        setup.faults.extend(has_freezes.then_some(Kind::Freeze));
         // Only where a neighbour sees the old lock does it differ from a move.
-        drawn.faults.extend((is_durable && is_one_machine).then_some(Kind::Relocate));
-        drawn.has_newer_commands = drawn.upgrade.is_none();
-        if drawn.has_newer_commands && !drawn.workloads.contains(&Workload::Expiry) {
-            drawn.eviction = draw_eviction(&mut root.branch());
+        setup.faults.extend((is_durable && is_one_machine).then_some(Kind::Relocate));
+        setup.has_newer_commands = setup.upgrade.is_none();
+        if setup.has_newer_commands && !setup.workloads.contains(&Workload::Expiry) {
+            setup.eviction = random_eviction(&mut root.fork());
         }
-        if is_pair { drawn.into_pair() } else { drawn }
+        if is_pair { setup.into_pair() } else { setup }
     }
 
     /// Makes it two processes of one machine that keep nothing on disk, of which one is stopped now and then: the other goes on.
@@ -262,8 +262,8 @@ impl Setup {
         let millis = Duration::from_millis;
         config.node.listen = address;
         config.node.seeds = seeds;
-        let place = if self.is_one_machine { 0 } else { machine };
-        config.node.host = Some(format!("machine-{place}"));
+        let host = if self.is_one_machine { 0 } else { machine };
+        config.node.host = Some(format!("machine-{host}"));
         let cluster = &mut config.cluster;
         cluster.bootstrap_expect = u16::try_from(self.nodes).unwrap_or(u16::MAX);
         cluster.secret = Some(Secret::generate([7; 32]));
@@ -288,36 +288,34 @@ impl Setup {
     }
 }
 
-fn draw_times(chance: &mut Chance) -> Times {
+fn random_times(rng: &mut Rng) -> Times {
     let (heartbeat, election_min, election_max, session) = weighted(
-        chance,
+        rng,
         &[(60, (50, 200, 400, 2_000)), (25, (20, 80, 160, 800)), (15, (100, 400, 800, 3_000))],
     )
     .unwrap_or((50, 200, 400, 2_000));
-    let replace_after = if odds(chance, 40) { 10_000 } else { session + 1_000 };
+    let replace_after = if odds(rng, 40) { 10_000 } else { session + 1_000 };
     Times { heartbeat, election_min, election_max, session, replace_after }
 }
 
-fn draw_eviction(chance: &mut Chance) -> Option<EvictionPolicy> {
+fn random_eviction(rng: &mut Rng) -> Option<EvictionPolicy> {
     use EvictionPolicy::{VolatileLfu, VolatileLru, VolatileRandom, VolatileTtl};
-    chance
-        .pick(&[VolatileLru, VolatileLfu, VolatileRandom, VolatileTtl])
-        .filter(|_| odds(chance, 40))
+    rng.pick(&[VolatileLru, VolatileLfu, VolatileRandom, VolatileTtl]).filter(|_| odds(rng, 40))
 }
 
-fn draw_wire(chance: &mut Chance) -> Wire {
-    Wire {
-        delay_us: chance.pick(&[200, 1_000, 1_000, 5_000]).unwrap_or(1_000),
-        jitter_us: chance.pick(&[0, 500, 2_000, 6_000]).unwrap_or(500),
-        loss: chance.pick(&[0, 0, 0, 5, 20]).unwrap_or(0),
-        duplication: chance.pick(&[0, 0, 0, 10]).unwrap_or(0),
+fn random_link_profile(rng: &mut Rng) -> LinkProfile {
+    LinkProfile {
+        delay_us: rng.pick(&[200, 1_000, 1_000, 5_000]).unwrap_or(1_000),
+        jitter_us: rng.pick(&[0, 500, 2_000, 6_000]).unwrap_or(500),
+        loss: rng.pick(&[0, 0, 0, 5, 20]).unwrap_or(0),
+        duplication: rng.pick(&[0, 0, 0, 10]).unwrap_or(0),
     }
 }
 
-fn draw_workloads(chance: &mut Chance) -> Vec<Workload> {
-    let mut drawn: Vec<_> = Workload::ALL.into_iter().filter(|_| odds(chance, 50)).collect();
-    if drawn.is_empty() {
-        drawn.extend(chance.pick(&Workload::ALL));
+fn random_workloads(rng: &mut Rng) -> Vec<Workload> {
+    let mut workloads: Vec<_> = Workload::ALL.into_iter().filter(|_| odds(rng, 50)).collect();
+    if workloads.is_empty() {
+        workloads.extend(rng.pick(&Workload::ALL));
     }
-    drawn
+    workloads
 }

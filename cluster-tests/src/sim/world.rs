@@ -14,23 +14,23 @@ use quorate::storage::Survival;
 use quorate::transport::MemoryNetwork;
 
 use super::autoscaler::Fleet;
-use super::chaos::Active;
+use super::chaos::ActiveFault;
 use super::clients;
-use super::clients::ground::Ground;
+use super::clients::context::ClientCtx;
 use super::host::{EPOCH, Host, STEP};
 use super::invariants::Invariants;
+use super::node_log;
 use super::setup::Setup;
-use super::told;
 use super::view::View;
-use crate::check::history::{Happening, Line};
-use crate::harness::chance::Chance;
+use crate::check::history::{Line, ProcessEvent};
+use crate::harness::rng::Rng;
 
 /// How often the world looks after its machines.
-const CARE: Duration = Duration::from_millis(10);
+const TICK_INTERVAL: Duration = Duration::from_millis(10);
 /// For how long the machines have been on when a run begins.
-pub(super) const BOOTED: Duration = Duration::from_secs(1_000_000);
+pub(super) const INITIAL_UPTIME: Duration = Duration::from_secs(1_000_000);
 /// How often it notes who leads.
-const WATCH: Duration = Duration::from_millis(50);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// How many of the last events are kept.
 const EVENTS_MAX: usize = 200;
 /// How many findings are kept; a broken run would repeat itself.
@@ -38,23 +38,23 @@ const FINDINGS_MAX: usize = 20;
 
 /// What is known of a machine beside its process.
 #[derive(Debug, Default)]
-pub(super) struct Seat {
+pub(super) struct HostState {
     /// The node that runs there, or whose data lie there.
     pub(super) id: Option<NodeId>,
     /// How often it was given another address.
     pub(super) moves: u16,
     /// The locks of the machine that it came from, while it runs on another one.
-    home: Option<MemoryHost>,
+    home_locks: Option<MemoryHost>,
     /// When its next process starts.
     pub(super) start_at: Option<Duration>,
     /// Whether a bit of its disk was flipped: it may refuse to start, or to go on.
-    pub(super) is_suspect: bool,
+    pub(super) is_corrupted: bool,
     /// Whether its disk was made to fail since its process began.
     pub(super) has_disk_fault: bool,
     /// When it was told to leave.
-    pub(super) leaves_since: Option<Duration>,
+    pub(super) leaving_since: Option<Duration>,
     /// Whether a node is to run there again when its process has ended.
-    pub(super) is_wanted: bool,
+    pub(super) should_run: bool,
 }
 
 /// A cluster on simulated machines.
@@ -65,13 +65,13 @@ pub struct World {
     /// The true time since the run began.
     pub now: Duration,
     /// What the clients share.
-    pub ground: Ground,
+    pub ctx: ClientCtx,
     /// Between the machines.
     pub network: MemoryNetwork,
     pub(super) hosts: Vec<Host>,
-    pub(super) seats: Vec<Seat>,
-    pub(super) active: Vec<Active>,
-    pub(super) chance: Chance,
+    pub(super) states: Vec<HostState>,
+    pub(super) active: Vec<ActiveFault>,
+    pub(super) rng: Rng,
     /// How often each kind of fault was there, and how often it could not be.
     pub(super) installed: BTreeMap<String, u64>,
     pub(super) skipped: BTreeMap<String, u64>,
@@ -91,29 +91,30 @@ pub struct World {
 impl World {
     /// Makes the machines; their nodes start within the first moments.
     #[must_use]
-    pub fn new(setup: Setup, ground: Ground, is_verbose: bool) -> Self {
-        let mut root = Chance::new(Some(setup.seed ^ 0x5eed));
+    pub fn new(setup: Setup, ctx: ClientCtx, is_verbose: bool) -> Self {
+        let mut root = Rng::new(Some(setup.seed ^ 0x5eed));
         let network = MemoryNetwork::stepped(root.next());
         network.set_default(setup.wire.link());
-        let one = MemoryHost::default();
+        let shared_locks = MemoryHost::default();
         let machines = setup.machines();
-        let locks = |_| if setup.is_one_machine { one.clone() } else { MemoryHost::default() };
+        let locks =
+            |_| if setup.is_one_machine { shared_locks.clone() } else { MemoryHost::default() };
         let locks = (0..machines).map(locks).collect();
         let host = |number| Host::new(number, Setup::address(number, 0), setup.is_durable);
         let hosts = (0..machines).map(host).collect();
-        let seats = (0..machines).map(|number| {
-            let is_wanted = number < setup.nodes;
+        let states = (0..machines).map(|number| {
+            let should_run = number < setup.nodes;
             let delay = Duration::from_millis(root.below(300) as u64);
-            Seat { start_at: is_wanted.then_some(delay), is_wanted, ..Seat::default() }
+            HostState { start_at: should_run.then_some(delay), should_run, ..HostState::default() }
         });
         let mut world = Self {
-            seats: seats.collect(),
+            states: states.collect(),
             now: Duration::ZERO,
-            ground,
+            ctx,
             network,
             hosts,
             active: Vec::new(),
-            chance: root.branch(),
+            rng: root.fork(),
             installed: BTreeMap::new(),
             skipped: BTreeMap::new(),
             counts: BTreeMap::new(),
@@ -126,11 +127,11 @@ impl World {
             leaders: BTreeMap::new(),
             setup,
         };
-        world.prepare_meeting();
+        world.prepare_rendezvous();
         world.set_clocks();
         if world.setup.fleet.is_some() {
             world.invariants.allow_splits();
-            world.found_fleet();
+            world.init_fleet();
             world.apply_network();
         }
         world
@@ -140,45 +141,45 @@ impl World {
     pub fn step(&mut self) {
         self.now += STEP;
         self.set_clocks();
-        self.ground.set_now(self.now);
+        self.ctx.set_now(self.now);
         self.network.advance_to(self.now);
         for host in &mut self.hosts {
-            told::turn(self.now, host.number);
+            node_log::set_current_host(self.now, host.number);
             host.step();
         }
         let view = View { now: self.now, hosts: self.hosts.iter().map(Host::view).collect() };
         for finding in self.invariants.observe(&view) {
-            self.find(finding.to_string());
+            self.report(finding.to_string());
         }
-        if self.is_at(CARE) {
-            self.care();
-            self.tend_faults();
-            self.watch_fleet();
+        if self.is_tick_of(TICK_INTERVAL) {
+            self.supervise();
+            self.tick_faults();
+            self.monitor_fleet();
         }
-        if self.is_at(WATCH) {
-            self.watch_leaders();
-            self.watch_levels();
+        if self.is_tick_of(SAMPLE_INTERVAL) {
+            self.record_leaders();
+            self.check_levels();
         }
     }
 
     /// Sets what libraries read that ask the system for the time and not a process of the simulation.
     fn set_clocks(&self) {
-        seeded::set_clocks(Duration::from_millis(EPOCH) + self.now, BOOTED + self.now);
+        seeded::set_clocks(Duration::from_millis(EPOCH) + self.now, INITIAL_UPTIME + self.now);
     }
 
     /// Goes on until `until`, or as soon as `done` says so, asked every so often; tells whether it did.
     pub fn run_until(&mut self, until: Duration, mut done: impl FnMut(&mut Self) -> bool) -> bool {
         while self.now < until {
             self.step();
-            if self.is_at(CARE) && done(self) {
+            if self.is_tick_of(TICK_INTERVAL) && done(self) {
                 return true;
             }
         }
         false
     }
 
-    pub(super) fn is_at(&self, every: Duration) -> bool {
-        self.now.as_millis().is_multiple_of(every.as_millis())
+    pub(super) fn is_tick_of(&self, interval: Duration) -> bool {
+        self.now.as_millis().is_multiple_of(interval.as_millis())
     }
 
     /// What an observer sees now.
@@ -202,7 +203,7 @@ impl World {
     }
 
     /// Notes an event for people.
-    pub fn note(&mut self, text: impl Into<String>) {
+    pub fn log(&mut self, text: impl Into<String>) {
         let line = format!("{:>9.3} {}", self.now.as_secs_f64(), text.into());
         if self.is_verbose {
             crate::harness::figures::note(&line);
@@ -213,14 +214,14 @@ impl World {
         self.events.push_back(line);
     }
 
-    pub(super) fn count(&mut self, what: &str) {
-        *self.counts.entry(what.to_owned()).or_default() += 1;
+    pub(super) fn count(&mut self, name: &str) {
+        *self.counts.entry(name.to_owned()).or_default() += 1;
     }
 
     /// Notes something that must not be.
-    pub fn find(&mut self, text: impl Into<String>) {
+    pub fn report(&mut self, text: impl Into<String>) {
         let text = text.into();
-        self.note(format!("FOUND: {text}"));
+        self.log(format!("FOUND: {text}"));
         if self.findings.len() < FINDINGS_MAX {
             self.findings.push(format!("at {:.3} s: {text}", self.now.as_secs_f64()));
         }
@@ -240,8 +241,8 @@ impl World {
 
     /// How much the invariants have judged.
     #[must_use]
-    pub const fn judged(&self) -> u64 {
-        self.invariants.judged()
+    pub const fn checked(&self) -> u64 {
+        self.invariants.checked()
     }
 
     /// How many terms had a leader.
@@ -250,35 +251,35 @@ impl World {
         self.leaders.len()
     }
 
-    pub(super) fn record_process(&self, number: usize, what: Happening) {
+    pub(super) fn record_process(&self, number: usize, what: ProcessEvent) {
         let node = u8::try_from(number).unwrap_or(u8::MAX);
-        self.ground.record(Line::Process { at: self.ground.moment(), node, what });
+        self.ctx.record(Line::Process { at: self.ctx.stamp(), node, what });
     }
 
     /// Sees to machines whose nodes have ended, have left, or are to start.
-    fn care(&mut self) {
-        for finding in self.ground.take_findings() {
-            self.find(finding);
+    fn supervise(&mut self) {
+        for finding in self.ctx.take_findings() {
+            self.report(finding);
         }
         for number in 0..self.hosts.len() {
-            if let Some(why) = self.hosts[number].failure() {
-                self.take_away_stopped(number, &why);
+            if let Some(reason) = self.hosts[number].failure() {
+                self.reap_stopped(number, &reason);
             }
             if self.hosts[number].has_left() {
-                self.note(format!("n{number} has left"));
+                self.log(format!("n{number} has left"));
                 self.hosts[number].kill(&self.network, Survival::Everything);
-                self.seats[number].leaves_since = None;
+                self.states[number].leaving_since = None;
                 self.forget_unless_durable(number);
             }
             // The limits of a leave grow by 40 round trips.
-            let far = self.setup.fleet.map_or(0, |plan| plan.round_trip_ms);
-            let leave_max = LEAVE_MAX + Duration::from_millis(40 * far);
-            if self.seats[number].leaves_since.is_some_and(|since| self.now > since + leave_max) {
-                self.find(format!("n{number} has not left within {leave_max:?}"));
+            let round_trip_ms = self.setup.fleet.map_or(0, |plan| plan.round_trip_ms);
+            let leave_max = LEAVE_TIMEOUT + Duration::from_millis(40 * round_trip_ms);
+            if self.states[number].leaving_since.is_some_and(|since| self.now > since + leave_max) {
+                self.report(format!("n{number} has not left within {leave_max:?}"));
                 self.kill(number, Survival::Everything, self.now);
             }
-            let seat = &self.seats[number];
-            let is_due = seat.start_at.is_some_and(|at| at <= self.now);
+            let state = &self.states[number];
+            let is_due = state.start_at.is_some_and(|at| at <= self.now);
             if is_due && !self.hosts[number].is_alive() && self.may_start() {
                 self.renew_invariants();
                 self.start(number);
@@ -289,21 +290,21 @@ impl World {
     /// A node in memory is gone with its process.
     fn forget_unless_durable(&mut self, number: usize) {
         if !self.setup.is_durable {
-            self.seats[number].id = None;
+            self.states[number].id = None;
         }
     }
 
-    fn take_away_stopped(&mut self, number: usize, why: &str) {
-        let seat = &self.seats[number];
-        if seat.has_disk_fault || seat.is_suspect {
-            self.note(format!("n{number} has stopped: {why}"));
+    fn reap_stopped(&mut self, number: usize, reason: &str) {
+        let state = &self.states[number];
+        if state.has_disk_fault || state.is_corrupted {
+            self.log(format!("n{number} has stopped: {reason}"));
         } else {
-            self.find(format!("n{number} has stopped by itself: {why}"));
+            self.report(format!("n{number} has stopped by itself: {reason}"));
         }
-        self.record_process(number, Happening::Ended);
-        let pause = Duration::from_millis(200 + self.chance.below(1_500) as u64);
+        self.record_process(number, ProcessEvent::Ended);
+        let pause = Duration::from_millis(200 + self.rng.below(1_500) as u64);
         self.kill(number, Survival::Everything, self.now + pause);
-        if self.seats[number].is_suspect {
+        if self.states[number].is_corrupted {
             self.wipe(number);
         }
     }
@@ -311,13 +312,13 @@ impl World {
     /// Ends the process of a machine; the next one starts at `start_at` if one is wanted.
     pub(super) fn kill(&mut self, number: usize, survival: Survival, start_at: Duration) {
         if self.hosts[number].is_alive() {
-            self.record_process(number, Happening::Killed);
+            self.record_process(number, ProcessEvent::Killed);
         }
         self.hosts[number].kill(&self.network, survival);
         self.forget_unless_durable(number);
-        let seat = &mut self.seats[number];
-        seat.leaves_since = None;
-        seat.start_at = seat.is_wanted.then_some(start_at);
+        let state = &mut self.states[number];
+        state.leaving_since = None;
+        state.start_at = state.should_run.then_some(start_at);
     }
 
     /// Gives a machine without a process an empty disk.
@@ -327,110 +328,111 @@ impl World {
             // The lock files go too. Nothing proves the death of the old process, so only silence ends its session.
             self.locks[number] = MemoryHost::default();
         }
-        self.seats[number].id = None;
-        self.seats[number].is_suspect = false;
-        self.note(format!("n{number} has an empty disk"));
+        self.states[number].id = None;
+        self.states[number].is_corrupted = false;
+        self.log(format!("n{number} has an empty disk"));
     }
 
     /// Takes a disk without a process to a machine of its own, or back from there.
     pub(super) fn relocate(&mut self, number: usize) {
-        let (seat, locks) = (&mut self.seats[number], &mut self.locks[number]);
-        match seat.home.take() {
+        let (state, locks) = (&mut self.states[number], &mut self.locks[number]);
+        match state.home_locks.take() {
             Some(home) => *locks = home,
-            None => seat.home = Some(std::mem::take(locks)),
+            None => state.home_locks = Some(std::mem::take(locks)),
         }
     }
 
     fn start(&mut self, number: usize) {
         if self.setup.fleet.is_none() {
-            self.hosts[number].address = Setup::address(number, self.seats[number].moves);
+            self.hosts[number].address = Setup::address(number, self.states[number].moves);
         }
         let address = self.hosts[number].address;
         let seeds = self.hosts.iter().map(|host| host.address.to_string()).collect();
         let mut config = self.setup.config(number, address, seeds);
         self.choose_release(number, &mut config);
         self.join_fleet(number, &mut config);
-        if self.seats[number].home.is_some() {
+        if self.states[number].home_locks.is_some() {
             config.node.host = Some(format!("elsewhere-{number}"));
         }
-        let rng_seed = self.chance.bytes();
+        let rng_seed = self.rng.bytes();
         let locks = &self.locks[number];
-        let eyes = self.invariants.eyes();
+        let witnesses = self.invariants.witnesses();
         let host = &mut self.hosts[number];
-        let started = host.start(&self.network, locks, config, self.now, rng_seed, &eyes);
-        let is_disk_spoilt = self.is_disk_spoilt(number);
-        let seat = &mut self.seats[number];
-        seat.start_at = None;
-        seat.has_disk_fault = is_disk_spoilt;
-        if let Err(why) = started {
-            if is_disk_spoilt {
-                self.note(format!("n{number} cannot start: {why}"));
-            } else if seat.is_suspect {
-                self.note(format!("n{number} refuses to start: {why}"));
+        let started = host.start(&self.network, locks, config, self.now, rng_seed, &witnesses);
+        let is_disk_faulty = self.has_active_disk_fault(number);
+        let state = &mut self.states[number];
+        state.start_at = None;
+        state.has_disk_fault = is_disk_faulty;
+        if let Err(reason) = started {
+            if is_disk_faulty {
+                self.log(format!("n{number} cannot start: {reason}"));
+            } else if state.is_corrupted {
+                self.log(format!("n{number} refuses to start: {reason}"));
                 self.wipe(number);
             } else {
-                self.find(format!("n{number} does not start: {why}"));
+                self.report(format!("n{number} does not start: {reason}"));
             }
-            self.seats[number].start_at = Some(self.now + Duration::from_millis(500));
+            self.states[number].start_at = Some(self.now + Duration::from_millis(500));
             return;
         }
         let host = &self.hosts[number];
         let id = host.node().map(quorate::Node::id);
         if let Some(id) = id {
-            self.ground.introduce(id, u8::try_from(number).unwrap_or(u8::MAX));
-            self.note(format!("n{number} starts as {id} at {address}"));
+            self.ctx.register_node(id, u8::try_from(number).unwrap_or(u8::MAX));
+            self.log(format!("n{number} starts as {id} at {address}"));
         }
-        self.seats[number].id = id;
-        self.record_process(number, Happening::Started);
-        clients::start(&self.hosts[number], &self.setup, &self.ground, &mut self.chance);
+        self.states[number].id = id;
+        self.record_process(number, ProcessEvent::Started);
+        clients::start(&self.hosts[number], &self.setup, &self.ctx, &mut self.rng);
         self.start_player(number);
     }
 
-    fn watch_leaders(&mut self) {
+    fn record_leaders(&mut self) {
         for (number, status) in self.statuses() {
             let term = status.raft.term;
             if status.raft.role != Role::Leader {
                 continue;
             }
             if self.leaders.entry(term).or_default().insert(number) {
-                self.note(format!("n{number} leads in term {term}"));
+                self.log(format!("n{number} leads in term {term}"));
                 let node = u8::try_from(number).ok();
-                self.ground.record(Line::Leader { at: self.ground.moment(), node, term });
+                self.ctx.record(Line::Leader { at: self.ctx.stamp(), node, term });
             }
         }
     }
 
     /// Tells whether all machines that are to run have a node that serves.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub fn all_ready(&self) -> bool {
         let is_up = |number: usize| {
             let status = self.hosts[number].status();
             status.is_some_and(|status| status.node.state == State::Ready)
         };
-        (0..self.hosts.len()).all(|number| !self.seats[number].is_wanted || is_up(number))
+        (0..self.hosts.len()).all(|number| !self.states[number].should_run || is_up(number))
     }
 
     /// Tells whether the nodes on these machines may be lost for good, all of them, and no voter's majority with them; nor that of
     /// the voters there will be if a leader that has not heard of it yet has them vote, too.
     pub(super) fn may_lose(&self, numbers: &[usize]) -> bool {
         let kept = |number: &usize| {
-            let seat = &self.seats[*number];
+            let state = &self.states[*number];
             // One that leaves may be gone before the others have let it go, and a guest that has does not come back as who it was.
-            let stays = seat.is_wanted && seat.leaves_since.is_none();
-            !numbers.contains(number) && !seat.is_suspect && stays
+            let stays = state.should_run && state.leaving_since.is_none();
+            !numbers.contains(number) && !state.is_corrupted && stays
         };
-        let kept = (0..self.seats.len()).filter(kept).filter_map(|n| self.seats[n].id);
+        let kept = (0..self.states.len()).filter(kept).filter_map(|n| self.states[n].id);
         let kept: BTreeSet<NodeId> = kept.collect();
         let views: Vec<_> = self.statuses().into_iter().map(|(n, s)| (n, s.voters)).collect();
         let target = usize::from(self.setup.voters_target);
-        let lost: Vec<NodeId> = numbers.iter().filter_map(|n| self.seats[*n].id).collect();
+        let lost: Vec<NodeId> = numbers.iter().filter_map(|n| self.states[*n].id).collect();
         let is_safe = |(number, voters): &(usize, Vec<NodeId>)| {
-            let left = voters.iter().filter(|voter| kept.contains(voter)).count();
-            let has = |voter| kept.contains(&voter);
-            let id = self.seats[*number].id;
-            let others = lost.iter().filter(|id| !voters.contains(id)).count();
-            let most = (voters.len() + others).min(target.max(voters.len()));
-            left > most / 2 && id.is_none_or(|id| self.invariants.is_majority_left(id, has))
+            let surviving = voters.iter().filter(|voter| kept.contains(voter)).count();
+            let is_kept = |voter| kept.contains(&voter);
+            let id = self.states[*number].id;
+            let promotable = lost.iter().filter(|id| !voters.contains(id)).count();
+            let max_voters = (voters.len() + promotable).min(target.max(voters.len()));
+            surviving > max_voters / 2
+                && id.is_none_or(|id| self.invariants.has_quorum(id, is_kept))
         };
         let known: Vec<_> = views.into_iter().filter(|(_, voters)| !voters.is_empty()).collect();
         !known.is_empty() && known.iter().all(is_safe)
@@ -438,4 +440,4 @@ impl World {
 }
 
 /// How long a planned leave may take: the product says about 3 s.
-const LEAVE_MAX: Duration = Duration::from_secs(8);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(8);

@@ -68,8 +68,8 @@ impl Device {
     pub async fn take(&self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let mut ready = self.0.readable().await?;
-            if let Ok(taken) = ready.try_io(|device| device.get_ref().read(buffer)) {
-                return taken;
+            if let Ok(result) = ready.try_io(|device| device.get_ref().read(buffer)) {
+                return result;
             }
         }
     }
@@ -86,21 +86,21 @@ impl Device {
 #[expect(unsafe_code, reason = "setns has no safe form in the standard library")]
 fn enter(namespace: &File) -> io::Result<()> {
     // SAFETY: the descriptor is open, and the calling thread has only begun.
-    let done = unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) };
-    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    let status = unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) };
+    if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// The kernel's `struct ifreq` as TUNSETIFF reads it.
 #[repr(C)]
-struct Request {
+struct IfReq {
     name: [u8; libc::IFNAMSIZ],
     flags: libc::c_short,
-    rest: [u8; 22],
+    padding: [u8; 22],
 }
 
 #[expect(unsafe_code, reason = "an ioctl has no safe form")]
 fn attach(file: &File, name: &str) -> io::Result<()> {
-    let mut request = Request { name: [0; libc::IFNAMSIZ], flags: 0, rest: [0; 22] };
+    let mut request = IfReq { name: [0; libc::IFNAMSIZ], flags: 0, padding: [0; 22] };
     if name.len() >= request.name.len() {
         return Err(io::Error::other(format!("a device name of {} bytes is too long", name.len())));
     }
@@ -110,8 +110,8 @@ fn attach(file: &File, name: &str) -> io::Result<()> {
     request.flags = libc::c_short::try_from(libc::IFF_TUN | libc::IFF_NO_PI)
         .map_err(|_| io::Error::other("flags do not fit"))?;
     // SAFETY: the request has the kernel's layout and size, and lives until the call is over.
-    let done = unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, &raw mut request) };
-    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    let status = unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, &raw mut request) };
+    if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 #[cfg(test)]
@@ -119,12 +119,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_request_has_the_size_of_the_kernels() {
-        assert_eq!(size_of::<Request>(), size_of::<libc::ifreq>());
+    fn ifreq_has_the_kernel_size() {
+        assert_eq!(size_of::<IfReq>(), size_of::<libc::ifreq>());
     }
 
     #[test]
-    fn a_namespace_that_is_not_there_is_an_error() {
+    fn missing_namespace_is_an_error() {
         let missing = Path::new("/proc/self/ns/none");
         assert!(within(missing, || Ok(())).is_err());
     }

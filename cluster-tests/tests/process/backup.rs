@@ -56,56 +56,58 @@ async fn check(node: &Node) -> Outcome {
     assert_eq!(client.ask("HLEN h").await?, Reply::Integer(2));
     assert_eq!(client.ask("SISMEMBER s 2").await?, Reply::Integer(1));
     assert_eq!(client.ask("LINDEX l 2").await?, bulk("c"));
-    let Reply::Integer(left) = client.ask("TTL due").await? else { panic!("no TTL") };
-    assert!((1..=1000).contains(&left), "{left}");
+    let Reply::Integer(ttl) = client.ask("TTL due").await? else { panic!("no TTL") };
+    assert!((1..=1000).contains(&ttl), "{ttl}");
     client.ask("SELECT 7").await?;
     assert_eq!(client.ask("GET other").await?, bulk("seven"));
     Ok(())
 }
 
 #[tokio::test]
-async fn a_backup_of_a_running_cluster_is_the_beginning_of_another() -> Outcome {
+async fn backup_restores_into_a_new_cluster() -> Outcome {
     let first = Cluster::start(2).await?;
     fill(&first.nodes[0]).await?;
-    let taken = back_up(&first, &first.nodes[1])?;
-    assert!(taken.status.success(), "{}", String::from_utf8_lossy(&taken.stderr));
+    let output = back_up(&first, &first.nodes[1])?;
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let file = first.folder.path().join("backup").display().to_string();
     let mut second = Cluster::start_with(1, |_, options, _| {
-        options.more.extend(["--restore".to_owned(), file.clone()]);
+        options.extra_args.extend(["--restore".to_owned(), file.clone()]);
         Ok(())
     })
     .await?;
     check(&second.nodes[0]).await?;
     // Others join it as they join any cluster, without the backup.
-    second.options[0].more.clear();
+    second.options[0].extra_args.clear();
     second.join().await?;
-    second.nodes[1].serves().await?;
+    second.nodes[1].wait_until_serving().await?;
     check(&second.nodes[1]).await?;
     assert_eq!(second.nodes[1].client().await?.ask("INCR n").await?, Reply::Integer(2));
     Ok(())
 }
 
 #[tokio::test]
-async fn a_file_that_is_no_whole_backup_is_refused() -> Outcome {
+async fn damaged_backup_is_refused() -> Outcome {
     let mut cluster = Cluster::start(1).await?;
     fill(&cluster.nodes[0]).await?;
     assert!(back_up(&cluster, &cluster.nodes[0])?.status.success());
-    let whole = std::fs::read(cluster.folder.path().join("backup"))?;
-    let mut flipped = whole.clone();
+    let intact = std::fs::read(cluster.folder.path().join("backup"))?;
+    let mut flipped = intact.clone();
     let middle = flipped.len() / 2;
     flipped[middle] ^= 1;
-    let cut = whole[..whole.len() - 1].to_vec();
+    let cut = intact[..intact.len() - 1].to_vec();
     for (name, bytes) in
         [("cut", cut), ("flipped", flipped), ("empty", Vec::new()), ("text", b"no".to_vec())]
     {
         let path = cluster.folder.path().join(name);
         std::fs::write(&path, bytes)?;
-        let (code, text) = refused(&cluster, &["--restore", &path.display().to_string()]).await?;
+        let (code, text) =
+            run_to_exit(&cluster, &["--restore", &path.display().to_string()]).await?;
         assert_eq!(code, Some(2), "{name}: {text}");
         assert!(text.contains("cannot restore") && text.contains(name), "{text}");
     }
     let path = cluster.folder.path().join("backup").display().to_string();
-    let (code, text) = refused(&cluster, &["--restore", &path, "--seed", "127.0.0.1:1"]).await?;
+    let (code, text) =
+        run_to_exit(&cluster, &["--restore", &path, "--seed", "127.0.0.1:1"]).await?;
     assert_eq!(code, Some(2), "{text}");
     assert!(text.contains("node.seeds"), "{text}");
     // No node answers there: no file, and none of the old one's name is touched.
@@ -123,11 +125,11 @@ async fn a_file_that_is_no_whole_backup_is_refused() -> Outcome {
 }
 
 /// Starts a node with these further arguments; gives its exit code and the end of what it said.
-async fn refused(cluster: &Cluster, more: &[&str]) -> Outcome<(Option<i32>, String)> {
+async fn run_to_exit(cluster: &Cluster, extra_args: &[&str]) -> Outcome<(Option<i32>, String)> {
     let mut options = cluster.options[0].clone();
     (options.name, options.listen) = ("refused".to_owned(), None);
-    options.more = more.iter().map(ToString::to_string).collect();
+    options.extra_args = extra_args.iter().map(ToString::to_string).collect();
     let mut process = Node::spawn(&cluster.program, &options, cluster.folder.path())?;
     let status = process.wait(Duration::from_secs(20)).await?;
-    Ok((status.code(), process.log_end()))
+    Ok((status.code(), process.log_tail()))
 }

@@ -10,24 +10,24 @@ use cluster_tests::harness::client::Client;
 use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::process::{Cluster, wait_for};
 use cluster_tests::harness::reply::Reply;
-use cluster_tests::jepsen::nemesis::{faketime, set_wall_clock, steered_by};
+use cluster_tests::jepsen::nemesis::{faketime, faketime_vars, set_wall_clock};
 use quorate::time::Clock;
 use tokio::time::Instant;
 
 const HOUR: i64 = 3_600_000;
 const MINUTE: i64 = 60_000;
 /// How long something may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// How many milliseconds two replies may be apart for the same reason.
-const APART: i64 = 5_000;
+const TOLERANCE_MS: i64 = 5_000;
 
 /// Nodes whose wall clocks follow files.
-struct Steered {
+struct SkewedCluster {
     cluster: Cluster,
     clocks: Vec<PathBuf>,
 }
 
-impl Steered {
+impl SkewedCluster {
     /// Starts a cluster whose wall clocks are all `ahead` milliseconds ahead. None where there is no `libfaketime`.
     async fn start(count: usize, ahead: i64) -> Outcome<Option<Self>> {
         let library = match faketime() {
@@ -38,10 +38,10 @@ impl Steered {
             }
         };
         let mut clocks = Vec::new();
-        let cluster = Cluster::start_with(count, |place, options, folder| {
-            let clock = folder.join(format!("n{place}.clock"));
+        let cluster = Cluster::start_with(count, |index, options, folder| {
+            let clock = folder.join(format!("n{index}.clock"));
             set_wall_clock(&clock, ahead)?;
-            options.environment = steered_by(&library, &clock);
+            options.environment = faketime_vars(&library, &clock);
             clocks.push(clock);
             Ok(())
         });
@@ -53,7 +53,7 @@ impl Steered {
     async fn set(&self, ahead: i64) -> Outcome {
         self.clocks.iter().try_for_each(|clock| set_wall_clock(clock, ahead))?;
         for node in &self.cluster.nodes {
-            is_time(&mut node.client().await?, ahead).await?;
+            await_offset(&mut node.client().await?, ahead).await?;
         }
         Ok(())
     }
@@ -79,16 +79,16 @@ async fn time(client: &mut Client) -> Outcome<i64> {
         let text = std::str::from_utf8(reply.elements()?.get(at)?.bytes()?).ok()?;
         text.parse::<i64>().ok()
     };
-    let told = number(0).zip(number(1)).map(|(seconds, micros)| seconds * 1_000 + micros / 1_000);
-    told.ok_or_else(|| Failure::new(format!("TIME: {reply}")))
+    let millis = number(0).zip(number(1)).map(|(seconds, micros)| seconds * 1_000 + micros / 1_000);
+    millis.ok_or_else(|| Failure::new(format!("TIME: {reply}")))
 }
 
 /// Waits until TIME is `ahead` milliseconds ahead.
-async fn is_time(client: &mut Client, ahead: i64) -> Outcome {
-    let deadline = Instant::now() + PATIENCE;
+async fn await_offset(client: &mut Client, ahead: i64) -> Outcome {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let off = time(client).await? - now() - ahead;
-        if off.abs() < APART {
+        if off.abs() < TOLERANCE_MS {
             return Ok(());
         }
         if Instant::now() > deadline {
@@ -98,13 +98,16 @@ async fn is_time(client: &mut Client, ahead: i64) -> Outcome {
 }
 
 #[track_caller]
-fn near(what: &str, found: i64, expected: i64) {
-    assert!((found - expected).abs() < APART, "{what}: {found}, expected about {expected}");
+fn assert_near(label: &str, actual: i64, expected: i64) {
+    assert!(
+        (actual - expected).abs() < TOLERANCE_MS,
+        "{label}: {actual}, expected about {expected}"
+    );
 }
 
 /// Waits until `key` is gone.
-async fn goes(client: &mut Client, key: &str) -> Outcome {
-    let deadline = Instant::now() + PATIENCE;
+async fn await_expiry(client: &mut Client, key: &str) -> Outcome {
+    let deadline = Instant::now() + TIMEOUT;
     while number(client, &format!("EXISTS {key}")).await? == 1 {
         if Instant::now() > deadline {
             return Err(Failure::new(format!("{key} is still there")));
@@ -114,90 +117,90 @@ async fn goes(client: &mut Client, key: &str) -> Outcome {
 }
 
 /// A key that expires after some time, and one that expires at an instant, each with all that tells of its end.
-async fn agree(client: &mut Client) -> Outcome {
+async fn check_ttls(client: &mut Client) -> Outcome {
     let time = time(client).await?;
     for key in ["after", "until"] {
-        let left = number(client, &format!("PTTL {key}")).await?;
+        let ttl = number(client, &format!("PTTL {key}")).await?;
         let end = number(client, &format!("PEXPIRETIME {key}")).await?;
-        near(&format!("the end of {key}"), end, time + left);
-        near("in seconds", number(client, &format!("EXPIRETIME {key}")).await? * 1_000, end);
-        near("in seconds", number(client, &format!("TTL {key}")).await? * 1_000, left);
+        assert_near(&format!("the end of {key}"), end, time + ttl);
+        assert_near("in seconds", number(client, &format!("EXPIRETIME {key}")).await? * 1_000, end);
+        assert_near("in seconds", number(client, &format!("TTL {key}")).await? * 1_000, ttl);
     }
     Ok(())
 }
 
 /// What happens to clients of a node whose clock starts `ahead` and is then set right, and set wrong again.
-async fn one_clock(ahead: i64) -> Outcome {
-    let Some(steered) = Steered::start(1, ahead).await? else { return Ok(()) };
-    let mut client = steered.cluster.nodes[0].client().await?;
-    is_time(&mut client, ahead).await?;
+async fn check_skew(ahead: i64) -> Outcome {
+    let Some(skewed) = SkewedCluster::start(1, ahead).await? else { return Ok(()) };
+    let mut client = skewed.cluster.nodes[0].client().await?;
+    await_offset(&mut client, ahead).await?;
     client.ask("SET after v PX 1200000").await?;
     client.ask(&format!("SET until v PXAT {}", now() + ahead + 20 * MINUTE)).await?;
-    agree(&mut client).await?;
+    check_ttls(&mut client).await?;
 
     // Started with a wrong clock, then set right.
-    steered.set(0).await?;
-    let begun = Instant::now();
+    skewed.set(0).await?;
+    let start = Instant::now();
     client.ask(&format!("SET s v PXAT {}", now() + 10 * MINUTE)).await?;
     assert_eq!(client.ask("GET s").await?, Reply::Bulk(b"v".to_vec()), "{ahead}");
-    near("after a correction", number(&mut client, "PTTL s").await?, 10 * MINUTE);
-    near("a time that goes by", number(&mut client, "PTTL after").await?, 20 * MINUTE);
-    let left = 20 * MINUTE + ahead;
-    let expected = if left > 0 { left } else { -2 };
-    near("an instant", number(&mut client, "PTTL until").await?, expected);
+    assert_near("after a correction", number(&mut client, "PTTL s").await?, 10 * MINUTE);
+    assert_near("a time that goes by", number(&mut client, "PTTL after").await?, 20 * MINUTE);
+    let ttl = 20 * MINUTE + ahead;
+    let expected = if ttl > 0 { ttl } else { -2 };
+    assert_near("an instant", number(&mut client, "PTTL until").await?, expected);
 
     // The clock is set wrong while the node runs.
-    steered.set(ahead).await?;
+    skewed.set(ahead).await?;
     let at = time(&mut client).await? + 1_500;
     client.ask("SET after v PX 1200000").await?;
     client.ask(&format!("SET until v PXAT {}", at + 20 * MINUTE)).await?;
-    agree(&mut client).await?;
+    check_ttls(&mut client).await?;
     client.ask(&format!("SET a v PXAT {at}")).await?;
     assert_eq!(client.ask("GET a").await?, Reply::Bulk(b"v".to_vec()), "{ahead}");
-    goes(&mut client, "a").await?;
+    await_expiry(&mut client, "a").await?;
     assert!(time(&mut client).await? >= at, "it went before its time");
     client.ask("SET short v PX 1000").await?;
-    goes(&mut client, "short").await?;
-    assert!(begun.elapsed() < PATIENCE * 2);
+    await_expiry(&mut client, "short").await?;
+    assert!(start.elapsed() < TIMEOUT * 2);
     assert_eq!(number(&mut client, "EXISTS after").await?, 1);
     Ok(())
 }
 
 #[tokio::test]
-async fn a_clock_that_is_hours_ahead_or_set_so_moves_absolute_deadlines_alone() -> Outcome {
-    one_clock(HOUR).await?;
-    one_clock(8 * HOUR).await
+async fn clock_ahead_affects_only_absolute_deadlines() -> Outcome {
+    check_skew(HOUR).await?;
+    check_skew(8 * HOUR).await
 }
 
 #[tokio::test]
-async fn a_clock_that_is_hours_behind_or_set_so_moves_absolute_deadlines_alone() -> Outcome {
-    one_clock(-HOUR).await?;
-    one_clock(-8 * HOUR).await
+async fn clock_behind_affects_only_absolute_deadlines() -> Outcome {
+    check_skew(-HOUR).await?;
+    check_skew(-8 * HOUR).await
 }
 
 #[tokio::test]
 async fn a_leader_whose_clock_is_set_hours_ahead_of_the_others_expires_nothing() -> Outcome {
-    let Some(steered) = Steered::start(3, 0).await? else { return Ok(()) };
-    let leader = steered.cluster.leader().await?;
-    let mut client = steered.cluster.nodes[leader].client().await?;
+    let Some(skewed) = SkewedCluster::start(3, 0).await? else { return Ok(()) };
+    let leader = skewed.cluster.leader().await?;
+    let mut client = skewed.cluster.nodes[leader].client().await?;
     client.ask("SET after v PX 1200000").await?;
     client.ask(&format!("SET until v PXAT {}", now() + 20 * MINUTE)).await?;
-    set_wall_clock(&steered.clocks[leader], 8 * HOUR)?;
-    wait_for("the clock to be set", PATIENCE, || async {
-        let reply = steered.cluster.nodes[leader].client().await?.ask("INFO server").await?;
+    set_wall_clock(&skewed.clocks[leader], 8 * HOUR)?;
+    wait_for("the clock to be set", TIMEOUT, || async {
+        let reply = skewed.cluster.nodes[leader].client().await?.ask("INFO server").await?;
         let text = String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned();
         let micros = text.lines().find_map(|line| line.strip_prefix("server_time_usec:"));
         let millis = micros.and_then(|micros| micros.parse::<i64>().ok()).unwrap_or(0) / 1_000;
         if millis > now() + HOUR { Ok(()) } else { Err(Failure::new("not yet")) }
     })
     .await?;
-    for node in &steered.cluster.nodes {
+    for node in &skewed.cluster.nodes {
         let mut client = node.client().await?;
-        near("TIME", time(&mut client).await?, now());
-        agree(&mut client).await?;
+        assert_near("TIME", time(&mut client).await?, now());
+        check_ttls(&mut client).await?;
     }
     // The others are set too: then that is the time.
-    steered.set(8 * HOUR).await?;
+    skewed.set(8 * HOUR).await?;
     assert_eq!(number(&mut client, "EXISTS after until").await?, 1);
     Ok(())
 }

@@ -8,12 +8,12 @@ use cluster_tests::harness::failure::{Outcome, ensure};
 use cluster_tests::harness::process::{FORM_DEADLINE, Process, binary, status, wait_for};
 
 #[tokio::test]
-async fn what_dev_suggests_works_and_standard_output_has_only_ready_lines() -> Outcome {
+async fn suggested_commands_work_and_stdout_has_only_ready_lines() -> Outcome {
     let folder = tempfile::tempdir()?;
     let mut command = Command::new(binary()?);
     command.args(["dev", "--resp-base", "0", "--http-base", "0"]);
     let dev = Process::start("dev", command, folder.path())?;
-    let is_shown = || async { ensure(dev.log().contains("run demo"), || dev.log_end()) };
+    let is_shown = || async { ensure(dev.log().contains("run demo"), || dev.log_tail()) };
     wait_for("the suggestions", FORM_DEADLINE, is_shown).await?;
 
     let (output, log) = (dev.output(), dev.log());

@@ -1,25 +1,27 @@
 //! The suite of matchmaking drivers, on each of them.
 
-use cluster_tests::compat::driver::{Ground, clustered, done, nodes, suite, within};
+use cluster_tests::compat::driver::{
+    Backend, clustered, context, start_nodes, suite, with_timeout,
+};
 use cluster_tests::harness::failure::Outcome;
 use cluster_tests::harness::process::{RedisServer, redis_server};
 
-use crate::{TURN, all_passed, left_out};
+use crate::{CPU_LOCK, all_passed, left_out};
 
 /// Runs every check on an empty list.
-async fn passes(ground: &Ground) -> Outcome {
+async fn run_suite(fixture: &Backend) -> Outcome {
     let mut outcomes = Vec::new();
     for (name, run) in suite::all() {
-        done("clear", ground.any().clear().await)?;
-        outcomes.push((name, within("the check", run(ground)).await.flatten()));
+        context("clear", fixture.any().clear().await)?;
+        outcomes.push((name, with_timeout("the check", run(fixture)).await.flatten()));
     }
     all_passed(outcomes)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_drivers_of_one_process_pass() -> Outcome {
-    passes(&Ground::local()).await?;
-    passes(&Ground::commands()).await
+    run_suite(&Backend::local()).await?;
+    run_suite(&Backend::commands()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -29,19 +31,19 @@ async fn the_driver_on_redis_passes() -> Outcome {
         return Ok(());
     };
     let server = RedisServer::start(&program).await?;
-    passes(&Ground::redis(&server)?).await
+    run_suite(&Backend::redis(&server)?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_driver_on_a_cluster_passes_and_keeps_its_own_promises() -> Outcome {
-    let _turn = TURN.lock().await;
-    let nodes = nodes(3).await?;
-    let mut outcomes = vec![("the suite", passes(&Ground::cluster(&nodes)).await)];
+async fn cluster_driver_passes_shared_and_cluster_checks() -> Outcome {
+    let _guard = CPU_LOCK.lock().await;
+    let nodes = start_nodes(3).await?;
+    let mut outcomes = vec![("the suite", run_suite(&Backend::cluster(&nodes)).await)];
     for node in nodes.into_iter().rev() {
         node.leave().await;
     }
-    for (place, name) in clustered::NAMES.into_iter().enumerate() {
-        outcomes.push((name, clustered::run(place).await));
+    for (index, name) in clustered::NAMES.into_iter().enumerate() {
+        outcomes.push((name, clustered::run(index).await));
     }
     all_passed(outcomes)
 }

@@ -12,9 +12,9 @@ use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::process::Cluster;
 
 /// When the keys expire that have a deadline at an instant: in the year 2100.
-const INSTANT: i64 = 4_102_444_800;
+const EXPIRES_AT: i64 = 4_102_444_800;
 
-fn stored(name: &str) -> PathBuf {
+fn fixture_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data/format-1").join(name)
 }
 
@@ -22,11 +22,13 @@ fn stored(name: &str) -> PathBuf {
 async fn open(name: &str) -> Outcome<Cluster> {
     Cluster::start_with(1, |_, options, folder| {
         let unpacked =
-            Command::new("tar").arg("xzf").arg(stored(name)).current_dir(folder).status()?;
+            Command::new("tar").arg("xzf").arg(fixture_path(name)).current_dir(folder).status()?;
         if !unpacked.success() {
             return Err(Failure::new(format!("tar ended with {unpacked}")));
         }
-        options.more.extend(["--data-dir".to_owned(), folder.join("data").display().to_string()]);
+        options
+            .extra_args
+            .extend(["--data-dir".to_owned(), folder.join("data").display().to_string()]);
         Ok(())
     })
     .await
@@ -35,14 +37,14 @@ async fn open(name: &str) -> Outcome<Cluster> {
 /// Compares the replies to some commands, as they are shown, with those that the version gave which wrote the data.
 async fn expect(client: &mut Client, exchanges: &[(&str, &str)]) -> Outcome {
     for (line, expected) in exchanges {
-        let found = client.ask(line).await?.to_string().replace("(integer) ", "");
-        assert_eq!(found, *expected, "{line}");
+        let actual = client.ask(line).await?.to_string().replace("(integer) ", "");
+        assert_eq!(actual, *expected, "{line}");
     }
     Ok(())
 }
 
 /// What stands in the released folder, and in the released backup of it.
-async fn is_whole(cluster: &Cluster) -> Outcome {
+async fn check_contents(cluster: &Cluster) -> Outcome {
     let mut client = cluster.nodes[0].client().await?;
     expect(
         &mut client,
@@ -55,31 +57,31 @@ async fn is_whole(cluster: &Cluster) -> Outcome {
             ("HGETALL hash", r#"["f1", "v1", "f2", "v2", "n", "7"]"#),
             ("LRANGE list 0 -1", r#"["one", "two", "three", "two"]"#),
             ("SMISMEMBER set 1 2 3 a b c d", "[1, 1, 1, 1, 1, 1, 0]"),
-            ("EXPIRETIME later", &INSTANT.to_string()),
+            ("EXPIRETIME later", &EXPIRES_AT.to_string()),
         ],
     )
     .await?;
     for number in 1..=300 {
         let expected = format!("{}{number}", "x".repeat(40));
-        let found = client.ask(&format!("GET bulk:{number}")).await?;
-        assert_eq!(found.bytes(), Some(expected.as_bytes()), "bulk:{number}");
+        let actual = client.ask(&format!("GET bulk:{number}")).await?;
+        assert_eq!(actual.bytes(), Some(expected.as_bytes()), "bulk:{number}");
     }
     client.ask("SELECT 3").await?;
     expect(&mut client, &[("DBSIZE", "1"), ("GET other-db", r#""yes""#)]).await
 }
 
 #[tokio::test]
-async fn a_log_of_the_first_version_is_read_whole() -> Outcome {
+async fn reads_format_1_log() -> Outcome {
     let mut cluster = open("log.tar.gz").await?;
-    is_whole(&cluster).await?;
+    check_contents(&cluster).await?;
     // What this version has added is read again too.
     cluster.nodes[0].client().await?.ask("SET count 42").await?;
-    cluster.start_again().await?;
-    is_whole(&cluster).await
+    cluster.restart().await?;
+    check_contents(&cluster).await
 }
 
 #[tokio::test]
-async fn a_snapshot_of_the_first_version_and_the_log_behind_it_are_read_whole() -> Outcome {
+async fn reads_format_1_snapshot_and_log() -> Outcome {
     let cluster = open("snapshot-and-log.tar.gz").await?;
     let mut client = cluster.nodes[0].client().await?;
     expect(&mut client, &[("DBSIZE", "11"), ("GET behind", r#""snapshot""#)]).await?;
@@ -95,8 +97,8 @@ async fn a_snapshot_of_the_first_version_and_the_log_behind_it_are_read_whole() 
                 ("SMISMEMBER numbers 1 2 3 4", "[1, 1, 1, 0]"),
                 ("SMISMEMBER members 1 a b c", "[1, 1, 1, 0]"),
                 ("LRANGE list 0 -1", r#"["one", "two", "three", "two"]"#),
-                ("EXPIRETIME until", &INSTANT.to_string()),
-                ("EXPIRETIME hash-until", &(INSTANT + 1).to_string()),
+                ("EXPIRETIME until", &EXPIRES_AT.to_string()),
+                ("EXPIRETIME hash-until", &(EXPIRES_AT + 1).to_string()),
                 ("HGET hash-until f", r#""v""#),
             ],
         )
@@ -109,11 +111,11 @@ async fn a_snapshot_of_the_first_version_and_the_log_behind_it_are_read_whole() 
 }
 
 #[tokio::test]
-async fn a_backup_of_the_first_version_is_the_beginning_of_a_cluster() -> Outcome {
+async fn restores_format_1_backup() -> Outcome {
     let cluster = Cluster::start_with(1, |_, options, _| {
-        let file = stored("backup.quorate").display().to_string();
-        options.more.extend(["--restore".to_owned(), file]);
+        let file = fixture_path("backup.quorate").display().to_string();
+        options.extra_args.extend(["--restore".to_owned(), file]);
         Ok(())
     });
-    is_whole(&cluster.await?).await
+    check_contents(&cluster.await?).await
 }

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_tests::harness::chance::Chance;
-use cluster_tests::harness::endpoint::{Effect, Endpoint, another, attempt, read_number};
+use cluster_tests::harness::endpoint::{Effect, Endpoint, attempt, pick_other, read_number};
 use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::process::{Group, Plan};
+use cluster_tests::harness::rng::Rng;
 use tokio::time::{Instant, sleep};
 
 const CLIENTS: usize = 64;
-const PATIENCE: Duration = Duration::from_secs(30);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Ten calls on one key, of which each reads what the one before has written, and one on the client's own.
-const COUNT: &str = "
+const COUNTER_SCRIPT: &str = "
     for call = 1, 10 do
         redis.call('SET', KEYS[1], (redis.call('GET', KEYS[1]) or 0) + 1)
     end
@@ -24,83 +24,88 @@ const COUNT: &str = "
 
 /// How many scripts of a client surely took effect, and how many more may have.
 #[derive(Debug, Default)]
-struct Sum {
+struct ScriptCounts {
     done: u64,
     unknown: u64,
 }
 
 /// What the clients share: whether they are to end, and how many scripts were answered.
 #[derive(Debug, Default)]
-struct Work {
+struct Progress {
     is_over: AtomicBool,
     answered: AtomicU64,
 }
 
-impl Work {
+impl Progress {
     /// Waits until so many more scripts were answered.
-    async fn goes_on(&self, more: u64) {
-        let (wanted, deadline) =
-            (self.answered.load(Ordering::Relaxed) + more, Instant::now() + PATIENCE);
-        while self.answered.load(Ordering::Relaxed) < wanted {
-            assert!(Instant::now() < deadline, "no {more} scripts within {PATIENCE:?}");
+    async fn await_replies(&self, more: u64) {
+        let (goal, deadline) =
+            (self.answered.load(Ordering::Relaxed) + more, Instant::now() + PROGRESS_TIMEOUT);
+        while self.answered.load(Ordering::Relaxed) < goal {
+            assert!(Instant::now() < deadline, "no {more} scripts within {PROGRESS_TIMEOUT:?}");
             sleep(Duration::from_millis(10)).await;
         }
     }
 }
 
-async fn client(number: usize, endpoints: Vec<Endpoint>, work: Arc<Work>) -> Outcome<Sum> {
-    let (mut sum, mut chance) = (Sum::default(), Chance::new(Some(number as u64)));
+async fn client(
+    number: usize,
+    endpoints: Vec<Endpoint>,
+    work: Arc<Progress>,
+) -> Outcome<ScriptCounts> {
+    let (mut counts, mut rng) = (ScriptCounts::default(), Rng::new(Some(number as u64)));
     let mut endpoint = endpoints.get(number % endpoints.len()).cloned();
     let name = number.to_string();
-    while let Some(here) = endpoint.take() {
-        if let Ok(mut client) = here.open().await {
+    while let Some(node) = endpoint.take() {
+        if let Ok(mut client) = node.open().await {
             while !work.is_over.load(Ordering::Relaxed) {
-                let words = [&b"EVAL"[..], COUNT.as_bytes(), b"1", b"sum", name.as_bytes()];
+                let words =
+                    [&b"EVAL"[..], COUNTER_SCRIPT.as_bytes(), b"1", b"sum", name.as_bytes()];
                 match attempt(&mut client, &words).await {
                     Effect::Done(_) => {
-                        sum.done += 1;
+                        counts.done += 1;
                         work.answered.fetch_add(1, Ordering::Relaxed);
                     }
                     Effect::Refused(_) => {}
-                    Effect::Unknown(text) if text.starts_with("UNKNOWN") => sum.unknown += 1,
+                    Effect::Unknown(text) if text.starts_with("UNKNOWN") => counts.unknown += 1,
                     Effect::Unknown(text) => return Err(Failure::new(text)),
-                    Effect::Cut => {
-                        sum.unknown += 1;
+                    Effect::Closed => {
+                        counts.unknown += 1;
                         break;
                     }
                 }
             }
         }
         if !work.is_over.load(Ordering::Relaxed) {
-            endpoint = another(&endpoints, Some(here.slot), &mut chance);
+            endpoint = pick_other(&endpoints, Some(node.slot), &mut rng);
         }
     }
-    Ok(sum)
+    Ok(counts)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_of_many_clients_take_effect_once_though_the_leader_is_killed() -> Outcome {
     let mut group = Group::new(Plan::default())?;
     group.start(&[1, 2, 3]).await?;
-    let work = Arc::new(Work::default());
+    let work = Arc::new(Progress::default());
     let start = |number| tokio::spawn(client(number, group.open(), Arc::clone(&work)));
     let clients: Vec<_> = (0..CLIENTS).map(start).collect();
-    work.goes_on(500).await;
+    work.await_replies(500).await;
     let leader = group.leader().await?;
     group.kill(leader).await?;
-    work.goes_on(500).await;
+    work.await_replies(500).await;
     work.is_over.store(true, Ordering::Relaxed);
     let endpoint = group.open().first().cloned().ok_or_else(|| Failure::new("no node is left"))?;
     let (mut total, mut answered) = (0, 0);
     for (number, client) in clients.into_iter().enumerate() {
-        let Sum { done, unknown } =
+        let ScriptCounts { done, unknown } =
             client.await.map_err(|error| Failure::new(error.to_string()))??;
         let name = number.to_string();
         let counted =
             read_number(&mut endpoint.open().await?, &[b"HGET", b"clients", name.as_bytes()])
                 .await?;
-        let told = format!("client {number}: {counted}, answered {done}, unknown {unknown}");
-        assert!((done..=done + unknown).contains(&counted), "{told}");
+        let message = format!("client {number}: {counted}, answered {done}, unknown {unknown}");
+        assert!((done..=done + unknown).contains(&counted), "{message}");
         (total, answered) = (total + counted, answered + done);
     }
     let sum = read_number(&mut endpoint.open().await?, &[b"GET", b"sum"]).await?;
@@ -110,8 +115,7 @@ async fn scripts_of_many_clients_take_effect_once_though_the_leader_is_killed() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_that_does_not_end_keeps_nobody_from_reading_and_others_from_writing_for_a_while()
--> Outcome {
+async fn endless_script_delays_writes_but_not_reads() -> Outcome {
     // On a busy machine, the default could take longer than a client waits.
     let config = "[scripts]\ntime_max = \"1s\"\n".to_owned();
     let mut group = Group::new(Plan { config, ..Plan::default() })?;
@@ -133,14 +137,14 @@ async fn a_script_that_does_not_end_keeps_nobody_from_reading_and_others_from_wr
             ended
         },
         async {
-            let mut most = 0;
+            let mut max_reads = 0;
             while !is_over.load(Ordering::Relaxed) {
                 let before = reads.load(Ordering::Relaxed);
                 let written = attempt(writer, &[b"INCR", b"n"]).await;
                 assert!(matches!(written, Effect::Done(_)), "{written:?}");
-                most = most.max(reads.load(Ordering::Relaxed) - before);
+                max_reads = max_reads.max(reads.load(Ordering::Relaxed) - before);
             }
-            most
+            max_reads
         },
         async {
             while !is_over.load(Ordering::Relaxed) {

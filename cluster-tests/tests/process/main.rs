@@ -18,7 +18,7 @@ use cluster_tests::harness::failure::{Outcome, ensure};
 use tokio::sync::Mutex;
 
 /// Held by tests that a busy processor would disturb, and by those that keep it busy.
-static TURN: Mutex<()> = Mutex::const_new(());
+static CPU_LOCK: Mutex<()> = Mutex::const_new(());
 
 /// Says what this machine cannot test. The test runner would hide what `eprintln!` prints.
 fn left_out(text: &str) {

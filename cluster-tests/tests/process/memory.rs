@@ -11,7 +11,7 @@ use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::process::{Cluster, FORM_DEADLINE, Node, Signal, http_get, wait_for};
 use cluster_tests::harness::reply::Reply;
 
-use crate::TURN;
+use crate::CPU_LOCK;
 
 /// What each process may take, in bytes.
 const DATA_MAX: u64 = 400_000_000;
@@ -57,11 +57,11 @@ async fn usage(node: &Node) -> Outcome<[u64; 2]> {
     both.map(Into::into).ok_or_else(|| Failure::new(info.clone()))
 }
 
-async fn limited(count: usize, is_durable: bool) -> Outcome<Cluster> {
-    let cluster = Cluster::start_with(count, |place, options, _| {
+async fn start_limited(count: usize, is_durable: bool) -> Outcome<Cluster> {
+    let cluster = Cluster::start_with(count, |index, options, _| {
         options.data_max = Some(DATA_MAX);
         if is_durable {
-            options.more = vec!["--data-dir".into(), format!("data-{place}")];
+            options.extra_args = vec!["--data-dir".into(), format!("data-{index}")];
         }
         Ok(())
     })
@@ -75,10 +75,10 @@ async fn limited(count: usize, is_durable: bool) -> Outcome<Cluster> {
 }
 
 /// Fills three nodes, restarts them, and adds a fourth.
-async fn survive(is_durable: bool) -> Outcome {
-    let _turn = TURN.lock().await;
-    let mut cluster = limited(3, is_durable).await?;
-    cluster.votes().await?;
+async fn fill_and_restart(is_durable: bool) -> Outcome {
+    let _guard = CPU_LOCK.lock().await;
+    let mut cluster = start_limited(3, is_durable).await?;
+    cluster.wait_for_voters().await?;
     let mut client = cluster.nodes[0].client().await?;
     fill(&mut client, &WRITES, 40_000).await?;
     // A node shows that it serves by a small write.
@@ -92,15 +92,15 @@ async fn survive(is_durable: bool) -> Outcome {
         node.process.wait(Duration::from_secs(20)).await?;
     }
     if is_durable {
-        cluster.start_again().await?;
-        cluster.options[0].more = vec!["--data-dir".into(), "data-new".into()];
+        cluster.restart().await?;
+        cluster.options[0].extra_args = vec!["--data-dir".into(), "data-new".into()];
     } else {
         let (options, folder) = (&cluster.options[2], cluster.folder.path());
         cluster.nodes[2] = Node::start(&cluster.program, options, folder).await?;
     }
     cluster.join().await?;
     for node in &cluster.nodes {
-        node.serves().await?;
+        node.wait_until_serving().await?;
         assert_eq!(usage(node).await?[0], used);
     }
 
@@ -114,19 +114,19 @@ async fn survive(is_durable: bool) -> Outcome {
 
 #[tokio::test]
 async fn full_nodes_in_memory_survive_restart_and_take_in_a_new_node() -> Outcome {
-    survive(false).await
+    fill_and_restart(false).await
 }
 
 #[tokio::test]
 async fn full_nodes_with_data_folders_survive_restart_and_take_in_a_new_node() -> Outcome {
-    survive(true).await
+    fill_and_restart(true).await
 }
 
 #[tokio::test]
 async fn each_type_and_scripts_fill_a_chosen_limit_and_the_node_warns() -> Outcome {
     const LIMIT: u64 = 1 << 20;
-    let _turn = TURN.lock().await;
-    let cluster = limited(1, false).await?;
+    let _guard = CPU_LOCK.lock().await;
+    let cluster = start_limited(1, false).await?;
     let node = &cluster.nodes[0];
     let mut client = node.client().await?;
     assert_eq!(client.ask("CONFIG SET maxmemory 1mb").await?.error_text(), None);
@@ -170,7 +170,7 @@ async fn each_type_and_scripts_fill_a_chosen_limit_and_the_node_warns() -> Outco
 #[tokio::test]
 async fn idle_connections_free_their_buffers() -> Outcome {
     const CONNECTIONS: u64 = 100;
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
     let (before, value) = (node.process.resident()?, vec![b'x'; 2 << 20]);
@@ -182,8 +182,10 @@ async fn idle_connections_free_their_buffers() -> Outcome {
         pool.push(client);
     }
     wait_for("the memory to be freed", Duration::from_secs(60), || async {
-        let each = node.process.resident()?.saturating_sub(before) / CONNECTIONS;
-        (each < 256 << 10).then_some(()).ok_or_else(|| Failure::new(format!("{each} bytes each")))
+        let per_conn = node.process.resident()?.saturating_sub(before) / CONNECTIONS;
+        (per_conn < 256 << 10)
+            .then_some(())
+            .ok_or_else(|| Failure::new(format!("{per_conn} bytes each")))
     })
     .await
 }

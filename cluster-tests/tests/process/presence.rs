@@ -2,42 +2,42 @@
 
 use std::sync::Arc;
 
-use cluster_tests::compat::presence::ground::{Ground, Nodes, shut};
+use cluster_tests::compat::presence::backend::{Backend, Nodes, check_shutdown};
 use cluster_tests::compat::presence::{all, clustered, redis};
 use cluster_tests::harness::failure::Outcome;
 use cluster_tests::harness::process::{Cluster, RedisServer, redis_server};
 use quorate::presence::{LocalPresence, Presence, RedisConfig};
 
-use crate::{TURN, all_passed, left_out};
+use crate::{CPU_LOCK, all_passed, left_out};
 
-async fn passes(ground: &Ground) -> Outcome {
+async fn run_suite(fixture: &Backend) -> Outcome {
     let mut outcomes = Vec::new();
     for check in all() {
-        outcomes.push((check.0, ground.run(check).await));
+        outcomes.push((check.0, fixture.run(check).await));
     }
-    all_passed(outcomes).map_err(|failure| failure.during(ground.name))
+    all_passed(outcomes).map_err(|failure| failure.during(fixture.name))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_presence_of_one_process_passes() -> Outcome {
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let presence: Arc<dyn Presence> = Arc::new(LocalPresence::default());
-    let ground = Ground::new("local", vec![presence])?;
-    passes(&ground).await?;
-    shut(&ground).await
+    let fixture = Backend::new("local", vec![presence])?;
+    run_suite(&fixture).await?;
+    check_shutdown(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_presence_on_a_cluster_passes_and_keeps_its_own_promises() -> Outcome {
-    let _turn = TURN.lock().await;
+async fn cluster_presence_passes_shared_and_cluster_checks() -> Outcome {
+    let _guard = CPU_LOCK.lock().await;
     let nodes = Nodes::start(3).await?;
-    let ground = Ground::new("cluster", nodes.presences())?;
-    passes(&ground).await?;
+    let fixture = Backend::new("cluster", nodes.presences())?;
+    run_suite(&fixture).await?;
     let mut outcomes = Vec::new();
-    while let Some(outcome) = clustered::run(outcomes.len(), &nodes, &ground).await {
+    while let Some(outcome) = clustered::run(outcomes.len(), &nodes, &fixture).await {
         outcomes.push(outcome);
     }
-    outcomes.push(("the end", shut(&ground).await));
+    outcomes.push(("the end", check_shutdown(&fixture).await));
     nodes.leave().await;
     all_passed(outcomes)
 }
@@ -48,14 +48,14 @@ async fn the_presence_on_redis_and_on_a_redis_cluster_passes() -> Outcome {
         left_out("the presence on Redis, because no redis-server is in the search path");
         return Ok(());
     };
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let server = RedisServer::start(&program).await?;
-    let ground = Ground::new("redis", redis::presences(&redis::at(server.address), 3)?)?;
-    passes(&ground).await?;
-    shut(&ground).await?;
+    let fixture = Backend::new("redis", redis::presences(&redis::config_for(server.address), 3)?)?;
+    run_suite(&fixture).await?;
+    check_shutdown(&fixture).await?;
     let server = redis::start_cluster(&program).await?;
-    let config = RedisConfig { is_cluster: true, ..redis::at(server.address) };
-    passes(&Ground::new("redis-cluster", redis::presences(&config, 3)?)?).await?;
+    let config = RedisConfig { is_cluster: true, ..redis::config_for(server.address) };
+    run_suite(&Backend::new("redis-cluster", redis::presences(&config, 3)?)?).await?;
     let mut outcomes = Vec::new();
     while let Some(outcome) = redis::run(outcomes.len(), &program).await {
         outcomes.push(outcome);
@@ -65,11 +65,11 @@ async fn the_presence_on_redis_and_on_a_redis_cluster_passes() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_presence_for_redis_passes_at_the_ports_of_three_nodes() -> Outcome {
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let cluster = Cluster::start(3).await?;
     let mut presences = Vec::new();
     for address in cluster.resp() {
-        presences.extend(redis::presences(&redis::at(address), 1)?);
+        presences.extend(redis::presences(&redis::config_for(address), 1)?);
     }
-    passes(&Ground::new("port", presences)?).await
+    run_suite(&Backend::new("port", presences)?).await
 }

@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 
 use crate::{lacks_linux, lacks_unix};
 
-use crate::TURN;
+use crate::CPU_LOCK;
 
 const MIB: usize = 1024 * 1024;
 /// The configured limit of a bulk, which its error must name.
@@ -54,7 +54,7 @@ fn ok() -> Reply {
 
 #[tokio::test]
 async fn a_node_alone_is_ready_serves_and_leaves_with_code_zero() -> Outcome {
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let mut cluster = Cluster::start(1).await?;
     let node = &mut cluster.nodes[0];
     assert_eq!(node.client().await?.ask("SET k v").await?, ok());
@@ -68,13 +68,13 @@ async fn a_node_alone_is_ready_serves_and_leaves_with_code_zero() -> Outcome {
     }
     node.process.signal(Signal::Term)?;
     let status = node.process.wait(Duration::from_secs(20)).await?;
-    assert_eq!(status.code(), Some(0), "{}", node.process.log_end());
+    assert_eq!(status.code(), Some(0), "{}", node.process.log_tail());
     Ok(())
 }
 
 #[tokio::test]
 async fn three_nodes_know_each_other_and_share_one_state() -> Outcome {
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let cluster = Cluster::start(3).await?;
     let [one, two, three] = &cluster.nodes[..] else { panic!("three nodes") };
     assert_eq!(one.client().await?.ask("SET k v").await?, ok());
@@ -91,12 +91,12 @@ async fn three_nodes_know_each_other_and_share_one_state() -> Outcome {
         let status = wait_for("a full view", FORM_DEADLINE, || full_view(node)).await?;
         leaders.push(status["raft"]["leader"].clone());
         assert_eq!(status["voters"].as_array().map(Vec::len), Some(3), "{status}");
-        let shown = Command::new(&cluster.program)
+        let output = Command::new(&cluster.program)
             .args(["status", "--http", &format!("http://{}", node.http)])
             .output()?;
-        let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
+        let output = String::from_utf8_lossy(&output.stdout).into_owned();
         for name in ["n1", "n2", "n3"] {
-            assert!(shown.contains(name), "`quorate status` shows no {name}:\n{shown}");
+            assert!(output.contains(name), "`quorate status` shows no {name}:\n{output}");
         }
     }
     assert!(leaders.iter().all(|leader| !leader.is_null() && *leader == leaders[0]), "{leaders:?}");
@@ -115,7 +115,7 @@ async fn full_view(node: &Node) -> Outcome<serde_json::Value> {
 }
 
 /// Starts a node that must end with code 2, and checks that one line of standard error names the reason.
-async fn refused(options: NodeOptions, reasons: &[&str]) -> Outcome {
+async fn expect_refusal(options: NodeOptions, reasons: &[&str]) -> Outcome {
     let folder = tempfile::tempdir()?;
     let mut process = Node::spawn(&binary()?, &options, folder.path())?;
     let status = process.wait(Duration::from_secs(20)).await?;
@@ -130,18 +130,23 @@ async fn refused(options: NodeOptions, reasons: &[&str]) -> Outcome {
     Ok(())
 }
 
-fn named(name: &str) -> NodeOptions {
+fn node_options(name: &str) -> NodeOptions {
     NodeOptions { name: name.to_owned(), ..NodeOptions::default() }
 }
 
 #[tokio::test]
 async fn a_taken_port_ends_with_code_two() -> Outcome {
     let tcp = TcpListener::bind("127.0.0.1:0")?;
-    let taken = tcp.local_addr()?.to_string();
-    refused(NodeOptions { resp: Some(taken.clone()), ..named("resp") }, &[&taken]).await?;
+    let in_use = tcp.local_addr()?.to_string();
+    expect_refusal(NodeOptions { resp: Some(in_use.clone()), ..node_options("resp") }, &[&in_use])
+        .await?;
     let udp = UdpSocket::bind("127.0.0.1:0")?;
     let listen = udp.local_addr()?;
-    refused(NodeOptions { listen: Some(listen), ..named("cluster") }, &[&listen.to_string()]).await
+    expect_refusal(
+        NodeOptions { listen: Some(listen), ..node_options("cluster") },
+        &[&listen.to_string()],
+    )
+    .await
 }
 
 #[tokio::test]
@@ -149,60 +154,65 @@ async fn bad_configuration_ends_with_code_two() -> Outcome {
     let folder = tempfile::tempdir()?;
     let config = folder.path().join("node.toml");
     let with_config = |name: &str| NodeOptions {
-        more: vec!["--config".into(), config.display().to_string()],
-        ..named(name)
+        extra_args: vec!["--config".into(), config.display().to_string()],
+        ..node_options(name)
     };
     std::fs::write(&config, "[node]\nnonsense = 1\n")?;
-    refused(with_config("key"), &["nonsense"]).await?;
+    expect_refusal(with_config("key"), &["nonsense"]).await?;
     std::fs::write(&config, "[nonsense]\n")?;
-    refused(with_config("table"), &["nonsense"]).await?;
+    expect_refusal(with_config("table"), &["nonsense"]).await?;
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "too short")?;
-    let with_secret = |name: &str| NodeOptions { secret_file: Some(secret.clone()), ..named(name) };
-    refused(with_secret("secret"), &["secret"]).await?;
+    let with_secret =
+        |name: &str| NodeOptions { secret_file: Some(secret.clone()), ..node_options(name) };
+    expect_refusal(with_secret("secret"), &["secret"]).await?;
     std::fs::remove_file(&secret)?;
-    refused(with_secret("missing"), &[&secret.display().to_string()]).await?;
+    expect_refusal(with_secret("missing"), &[&secret.display().to_string()]).await?;
     Ok(())
 }
 
 #[tokio::test]
 async fn resp_beyond_loopback_needs_a_password() -> Outcome {
-    refused(NodeOptions { resp: Some("0.0.0.0:0".into()), ..named("open") }, &["password"]).await
+    expect_refusal(
+        NodeOptions { resp: Some("0.0.0.0:0".into()), ..node_options("open") },
+        &["password"],
+    )
+    .await
 }
 
 #[tokio::test]
-async fn a_client_for_which_there_is_no_file_is_told_so() -> Outcome {
+async fn clients_beyond_the_open_file_limit_get_an_error() -> Outcome {
     if lacks_unix("the limit on open files") {
         return Ok(());
     }
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let cluster = Cluster::start_with(1, |_, options, _| {
         options.files_max = Some(200);
         Ok(())
     })
     .await?;
     let node = &cluster.nodes[0];
-    let said = node.process.log();
-    assert!(said.contains("10000 does not fit the limit of 200 open files: 100 clients"), "{said}");
-    let (mut inside, mut refused) = (Vec::new(), 0);
+    let log = node.process.log();
+    assert!(log.contains("10000 does not fit the limit of 200 open files: 100 clients"), "{log}");
+    let (mut accepted, mut refused) = (Vec::new(), 0);
     for _ in 0..150 {
         let mut client = node.client().await?;
         match client.ask("PING").await?.error_text() {
-            None => inside.push(client),
+            None => accepted.push(client),
             Some(text) => {
                 assert_eq!(text, "ERR max number of clients reached");
                 refused += 1;
             }
         }
     }
-    assert_eq!((inside.len(), refused), (100, 50));
+    assert_eq!((accepted.len(), refused), (100, 50));
     assert_eq!(http_get(node.http, "/healthz").await?.0, 200);
     Ok(())
 }
 
 #[tokio::test]
 async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome {
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let cluster = Cluster::start(3).await?;
     let folder = TempDir::new()?;
     let secret_file = folder.path().join("other");
@@ -220,13 +230,16 @@ async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome 
     }
     let stranger = Node::spawn(&cluster.program, &options, folder.path())?;
     wait_for("both sides to say why", FORM_DEADLINE, || async {
-        let told = |log: String| log.lines().any(|line| line.contains("another secret"));
-        let here = told(stranger.log());
-        let there = cluster.nodes.iter().any(|node| told(node.process.log()));
-        if here && there {
+        let names_reason = |log: String| log.lines().any(|line| line.contains("another secret"));
+        let by_stranger = names_reason(stranger.log());
+        let by_cluster = cluster.nodes.iter().any(|node| names_reason(node.process.log()));
+        if by_stranger && by_cluster {
             return Ok(());
         }
-        Err(Failure::new(format!("here {here}, there {there}: {}", stranger.log_end())))
+        Err(Failure::new(format!(
+            "here {by_stranger}, there {by_cluster}: {}",
+            stranger.log_tail()
+        )))
     })
     .await?;
     let log = stranger.log();
@@ -251,7 +264,7 @@ fn resident(node: &Node) -> Outcome<u64> {
 }
 
 /// Sends `bytes`, not minding that the server may hang up on the way, and reads what it says until it does.
-async fn throw(address: SocketAddr, bytes: &[u8]) -> Outcome<Option<String>> {
+async fn send_raw(address: SocketAddr, bytes: &[u8]) -> Outcome<Option<String>> {
     let mut stream = TcpStream::connect(address).await?;
     let (mut reader, mut writer) = stream.split();
     let mut answer = Vec::new();
@@ -269,7 +282,7 @@ async fn throw(address: SocketAddr, bytes: &[u8]) -> Outcome<Option<String>> {
 
 #[tokio::test]
 async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
     let before = resident(node)?;
@@ -282,7 +295,7 @@ async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
             bytes.splice(0..0, *b"*2\r\n$3\r\nGET\r\n$1000000\r\n");
         }
         sent += bytes.len();
-        let answer = throw(node.resp, &bytes).await?;
+        let answer = send_raw(node.resp, &bytes).await?;
         assert!(answer.is_some(), "a connection was neither answered nor closed");
     }
     let grown = resident(node)?.saturating_sub(before);
@@ -293,18 +306,18 @@ async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
 
 #[tokio::test]
 async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
     let before = resident(node)?;
     // Claims of much, of which nothing comes: as many as may hold on.
     let mut held = Vec::new();
-    for claim in
+    for prefix in
         ["*1048576\r\n", "*2\r\n$3\r\nGET\r\n$16000000\r\n", "*1\r\n$4\r\nPI", "\"half a line"]
     {
         for _ in 0..50 {
             let mut stream = TcpStream::connect(node.resp).await?;
-            stream.write_all(claim.as_bytes()).await?;
+            stream.write_all(prefix.as_bytes()).await?;
             held.push(stream);
         }
     }
@@ -316,7 +329,7 @@ async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
         ("*1\r\n$-7\r\n", "invalid bulk length"),
         ("*1\r\n+OK\r\n", "expected '$'"),
     ] {
-        let answer = throw(node.resp, bytes.as_bytes()).await?.unwrap_or_default();
+        let answer = send_raw(node.resp, bytes.as_bytes()).await?.unwrap_or_default();
         assert!(answer.starts_with("-ERR Protocol error") && answer.contains(reason), "{answer}");
     }
     assert_eq!(node.client().await?.ask("SET k v").await?, ok());
@@ -325,12 +338,12 @@ async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_bulk_over_the_limit_is_told_the_limit() -> Outcome {
-    let _turn = TURN.lock().await;
+async fn oversized_bulk_error_states_the_limit() -> Outcome {
+    let _guard = CPU_LOCK.lock().await;
     let cluster = Cluster::start(1).await?;
     let mut client = cluster.nodes[0].client().await?;
-    let claim = format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n${}\r\n", BULK_MAX + 1);
-    client.send(claim.as_bytes()).await?;
+    let header = format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n${}\r\n", BULK_MAX + 1);
+    client.send(header.as_bytes()).await?;
     let Arrival::Reply(reply) = client.next(REPLY_DEADLINE).await? else { panic!("no answer") };
     let text = reply.error_text().unwrap_or_default();
     assert!(text.contains(&BULK_MAX.to_string()), "the limit of {BULK_MAX} is not in: {text}");
@@ -347,7 +360,7 @@ async fn a_bulk_over_the_limit_is_told_the_limit() -> Outcome {
 
 #[tokio::test]
 async fn noise_at_the_cluster_port_changes_nothing() -> Outcome {
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let cluster = Cluster::start(3).await?;
     let victim = &cluster.nodes[cluster.leader().await?];
     let before = resident(victim)?;
@@ -380,11 +393,11 @@ async fn noise_at_the_cluster_port_changes_nothing() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_stopped_follower_catches_up_when_it_goes_on() -> Outcome {
+async fn paused_follower_catches_up_after_resuming() -> Outcome {
     if lacks_unix("SIGSTOP") {
         return Ok(());
     }
-    let _turn = TURN.lock().await;
+    let _guard = CPU_LOCK.lock().await;
     let mut cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
     let follower = (leader + 1) % 3;

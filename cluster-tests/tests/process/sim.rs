@@ -5,7 +5,7 @@
 use std::process::{Command, Output};
 
 fn sim(arguments: &[&str]) -> Output {
-    let _turn = crate::TURN.blocking_lock();
+    let _guard = crate::CPU_LOCK.blocking_lock();
     let mut command = Command::new(env!("CARGO_BIN_EXE_cluster-tests"));
     command.arg("sim").args(arguments).output().expect("the program runs")
 }
@@ -15,7 +15,7 @@ fn text(output: &Output) -> String {
 }
 
 #[test]
-fn a_few_short_seeds_show_nothing() {
+fn short_seeds_have_no_findings() {
     if crate::lacks_linux("the simulator") {
         return;
     }
@@ -26,7 +26,7 @@ fn a_few_short_seeds_show_nothing() {
 }
 
 #[test]
-fn a_seed_run_twice_gives_the_same() {
+fn seed_is_deterministic() {
     if crate::lacks_linux("the simulator") {
         return;
     }

@@ -11,13 +11,13 @@ use quorate::{Db, Result};
 const WINS: &str = "wins";
 const CHANGED: &str = "wins-changed";
 /// Longer than the saved state of a room is kept.
-const REMEMBERED: Duration = Claim::KEEP.saturating_mul(2);
+const RECORDED_TTL: Duration = Claim::KEEP.saturating_mul(2);
 
 pub async fn record(db: &Db, room: &[u8], winner: &str) -> Result<()> {
     let recorded = [b"recorded:", room].concat();
     let watch = db.watch(&recorded).await?;
     if !db.exists(&recorded).await? {
-        let mark = db.set_ex(&recorded, true, REMEMBERED);
+        let mark = db.set_ex(&recorded, true, RECORDED_TTL);
         watch.transaction((mark, db.zincr_by(WINS, winner, 1.0), db.publish(CHANGED, ""))).await?;
     }
     Ok(())

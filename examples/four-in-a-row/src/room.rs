@@ -46,7 +46,7 @@ pub async fn run(Service { db, claim, listener }: &mut Service) -> Result<()> {
             tokio::select! {
                 Some(stream) = listener.accept() => {
                     let host = db.node().id().to_string();
-                    tokio::spawn(attend(stream, host, shown.subscribe(), mover.clone()));
+                    tokio::spawn(serve_player(stream, host, shown.subscribe(), mover.clone()));
                 }
                 Some((seat, chosen)) = moves.recv() => if game.board.play(seat, chosen) { break },
                 () = sleep_until(deadline) => {
@@ -64,7 +64,7 @@ pub async fn run(Service { db, claim, listener }: &mut Service) -> Result<()> {
 }
 
 /// Serves one player until the player or the room is gone.
-async fn attend(
+async fn serve_player(
     stream: ByteStream,
     host: String,
     mut shown: watch::Receiver<Game>,

@@ -21,12 +21,12 @@ use crate::host::Host;
 use crate::wire::{MESSAGE_MAX, Update, Wire};
 use crate::{leaderboard, lobby, room};
 
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a process looks for an owner. The browser then connects again, perhaps to another process.
-const PATIENCE: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize)]
-struct Visit {
+struct PlayQuery {
     name: String,
     token: String,
     /// Without one, the player goes to the lobby.
@@ -53,7 +53,7 @@ async fn follow_leaderboard(State(host): State<Host>) -> Response {
 
 async fn play(
     State(host): State<Host>,
-    Query(Visit { name, token, room }): Query<Visit>,
+    Query(PlayQuery { name, token, room }): Query<PlayQuery>,
     upgrade: WebSocketUpgrade,
 ) -> Response {
     if !(1..=20).contains(&name.chars().count()) || !(16..=64).contains(&token.len()) {
@@ -99,19 +99,19 @@ async fn relay(host: &Host, service: &str, player: &Player, socket: &mut WebSock
                 },
             }
         }
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
 async fn connect(host: &Host, service: &str, player: &Player) -> Result<Option<Wire>> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
     loop {
         let attempt = async {
             let Some(mut wire) = host.connect(service).await? else { return Ok(None) };
             wire.send(player).await.map(|()| Some(wire))
         };
         match attempt.await {
-            Err(_) if Instant::now() < deadline => sleep(RETRY).await,
+            Err(_) if Instant::now() < deadline => sleep(RETRY_DELAY).await,
             outcome => return outcome,
         }
     }

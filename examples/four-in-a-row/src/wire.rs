@@ -15,7 +15,7 @@ use tokio_util::codec::{Framed, LinesCodec};
 use crate::game::{Board, Player, Seat};
 
 pub const MESSAGE_MAX: usize = 4096;
-const HELLO_WITHIN: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a browser is told.
 #[derive(Serialize, Deserialize)]
@@ -44,7 +44,7 @@ impl Wire {
     /// Reads the player with whom a new stream begins.
     pub async fn greet(stream: ByteStream) -> Result<(Player, Self)> {
         let mut wire = Self::new(stream);
-        Ok((timeout(HELLO_WITHIN, wire.receive()).await??, wire))
+        Ok((timeout(HELLO_TIMEOUT, wire.receive()).await??, wire))
     }
 
     pub async fn send(&mut self, message: &impl Serialize) -> Result<()> {

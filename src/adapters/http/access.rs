@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use super::{Config, Error};
 use crate::node::config::{Extended, Extension};
 use crate::transport::Tls;
-use crate::transport::port_tls::{Greeted, TlsServer, dismiss};
+use crate::transport::port_tls::{MaybeTlsStream, TlsServer, send_and_close};
 
 /// The whole `[http]` table.
 pub type Table = Extended<Config, Access>;
@@ -60,19 +60,21 @@ const NEEDS_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n
     This port needs TLS. Use https://, or give quorate the cluster's --url in place of --http.\n";
 
 /// Shakes hands with the client at `address`.
-pub(super) async fn greet(
+pub(super) async fn handshake(
     server: Arc<TlsServer>,
     stream: TcpStream,
     address: SocketAddr,
-    is_here: bool,
+    is_local: bool,
 ) -> io::Result<Box<dyn Stream>> {
-    let error = match server.greet(stream).await {
-        Ok(Greeted::Secure(secure)) => return Ok(Box::new(secure.stream())),
-        Ok(Greeted::Plain(stream)) if is_here && !server.settings().requires_certificate() => {
+    let error = match server.accept(stream).await {
+        Ok(MaybeTlsStream::Secure(secure)) => return Ok(Box::new(secure.into_stream())),
+        Ok(MaybeTlsStream::Plain(stream))
+            if is_local && !server.settings().requires_certificate() =>
+        {
             return Ok(Box::new(stream));
         }
-        Ok(Greeted::Plain(stream)) => {
-            dismiss(stream, NEEDS_TLS).await;
+        Ok(MaybeTlsStream::Plain(stream)) => {
+            send_and_close(stream, NEEDS_TLS).await;
             io::Error::other("the client does not use TLS")
         }
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Err(error),

@@ -27,25 +27,25 @@ async fn backup(
     headers: HeaderMap,
 ) -> Response {
     if !caller.is_operator(&headers) {
-        let why = "/backup is accepted from the machine of this node only: ask from there, by IP address or as 'localhost'\n";
-        return (StatusCode::FORBIDDEN, why).into_response();
+        let reason = "/backup is accepted from the machine of this node only: ask from there, by IP address or as 'localhost'\n";
+        return (StatusCode::FORBIDDEN, reason).into_response();
     }
-    let pieces = match query.as_deref() {
+    let chunks = match query.as_deref() {
         None | Some("") => node.backup().await,
         Some("format=rdb") => node.backup_for_redis().await,
         Some(_) => {
-            let why = "ask for /backup, or for /backup?format=rdb\n";
-            return (StatusCode::BAD_REQUEST, why).into_response();
+            let reason = "ask for /backup, or for /backup?format=rdb\n";
+            return (StatusCode::BAD_REQUEST, reason).into_response();
         }
     };
-    match pieces {
+    match chunks {
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
-        Ok(pieces) => {
-            let pieces = stream::unfold(pieces, |mut pieces| async {
-                pieces.recv().await.map(|piece| (Ok::<_, Infallible>(piece), pieces))
+        Ok(chunks) => {
+            let chunks = stream::unfold(chunks, |mut chunks| async {
+                chunks.recv().await.map(|chunk| (Ok::<_, Infallible>(chunk), chunks))
             });
             let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
-            (kind, Body::from_stream(pieces)).into_response()
+            (kind, Body::from_stream(chunks)).into_response()
         }
     }
 }

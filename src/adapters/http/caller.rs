@@ -12,7 +12,7 @@ use axum::serve::IncomingStream;
 use super::listener::BoundedListener;
 
 /// What a proxy adds to the requests of others that it passes on.
-const PASSED_ON: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
+const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
 
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -20,46 +20,49 @@ pub(super) struct Caller {
     address: IpAddr,
     /// The one address of this machine at which the port listens. Where it listens at all, `127.0.0.1` is among them; and in
     /// containers whose ports a program passes on, all callers may seem to call from the address that they call.
-    called: Option<IpAddr>,
+    listen_ip: Option<IpAddr>,
 }
 
 impl Caller {
-    pub(super) fn new(address: IpAddr, called: Option<IpAddr>) -> Self {
-        Self { address: address.to_canonical(), called: called.map(|called| called.to_canonical()) }
+    pub(super) fn new(address: IpAddr, listen_ip: Option<IpAddr>) -> Self {
+        Self {
+            address: address.to_canonical(),
+            listen_ip: listen_ip.map(|listen_ip| listen_ip.to_canonical()),
+        }
     }
 
     /// Tells whether the request comes from this machine.
     pub(super) fn is_local(self, headers: &HeaderMap) -> bool {
-        let is_passed_on = PASSED_ON.iter().any(|name| headers.contains_key(*name));
-        self.is_here() && !is_passed_on
+        let is_forwarded = PROXY_HEADERS.iter().any(|name| headers.contains_key(*name));
+        self.is_same_host() && !is_forwarded
     }
 
     /// Tells whether the connection comes from this machine.
-    pub(super) fn is_here(self) -> bool {
+    pub(super) fn is_same_host(self) -> bool {
         // No other host has the address of this machine.
-        self.address.is_loopback() || self.called == Some(self.address)
+        self.address.is_loopback() || self.listen_ip == Some(self.address)
     }
 
     /// Tells whether a user at this machine asks, and not a site that a browser has open there.
     pub(super) fn is_operator(self, headers: &HeaderMap) -> bool {
-        self.is_local(headers) && has_plain_host(headers) && !is_foreign(headers)
+        self.is_local(headers) && has_trusted_host(headers) && !is_cross_origin(headers)
     }
 }
 
 impl Connected<IncomingStream<'_, BoundedListener>> for Caller {
     fn connect_info(stream: IncomingStream<'_, BoundedListener>) -> Self {
-        Self::new(stream.remote_addr().ip(), stream.io().called())
+        Self::new(stream.remote_addr().ip(), stream.io().listen_ip())
     }
 }
 
 /// The text of a header.
-pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub(super) fn header_str<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
 
 /// The name in `Host`, without the port.
 fn host(headers: &HeaderMap) -> Option<&str> {
-    let host = text(headers, "host")?;
+    let host = header_str(headers, "host")?;
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => Some(name),
         _ => Some(host),
@@ -67,20 +70,23 @@ fn host(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Tells whether this port was asked for by a name that no other site can have.
-pub(super) fn has_plain_host(headers: &HeaderMap) -> bool {
-    host(headers).is_some_and(is_unmistakable)
+pub(super) fn has_trusted_host(headers: &HeaderMap) -> bool {
+    host(headers).is_some_and(is_ip_or_localhost)
 }
 
 /// Tells whether no other site can be called so: names can be led anywhere, addresses and `localhost` cannot.
-fn is_unmistakable(host: &str) -> bool {
+fn is_ip_or_localhost(host: &str) -> bool {
     let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     address.parse::<IpAddr>().is_ok() || host.eq_ignore_ascii_case("localhost")
 }
 
 /// Tells whether a browser sends this for the page of another site. To follow a link to here is no harm.
-pub(super) fn is_foreign(headers: &HeaderMap) -> bool {
-    let is_link = text(headers, "sec-fetch-mode") == Some("navigate");
-    let is_elsewhere = matches!(text(headers, "sec-fetch-site"), Some("cross-site" | "same-site"));
-    let origin = text(headers, "origin").map(|origin| origin.split("://").nth(1).unwrap_or(origin));
-    (is_elsewhere && !is_link) || origin.is_some_and(|origin| Some(origin) != text(headers, "host"))
+pub(super) fn is_cross_origin(headers: &HeaderMap) -> bool {
+    let is_link = header_str(headers, "sec-fetch-mode") == Some("navigate");
+    let is_other_site =
+        matches!(header_str(headers, "sec-fetch-site"), Some("cross-site" | "same-site"));
+    let origin =
+        header_str(headers, "origin").map(|origin| origin.split("://").nth(1).unwrap_or(origin));
+    (is_other_site && !is_link)
+        || origin.is_some_and(|origin| Some(origin) != header_str(headers, "host"))
 }

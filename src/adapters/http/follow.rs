@@ -16,10 +16,10 @@ const HEADER: &str = "quorate-follow";
 
 /// Makes the path.
 pub(super) fn router(bridge: Option<Bridge>) -> Router {
-    Router::new().route("/follow", get(answer).post(answer)).with_state(bridge)
+    Router::new().route("/follow", get(handle).post(handle)).with_state(bridge)
 }
 
-async fn answer(
+async fn handle(
     State(bridge): State<Option<Bridge>>,
     ConnectInfo(caller): ConnectInfo<Caller>,
     method: Method,
@@ -39,7 +39,7 @@ async fn answer(
     if method != Method::POST {
         return line(StatusCode::OK, &bridge.status());
     }
-    let Some(order) = caller::text(&headers, HEADER).and_then(order) else {
+    let Some(order) = caller::header_str(&headers, HEADER).and_then(parse_order) else {
         return line(StatusCode::BAD_REQUEST, &format!("the header '{HEADER}' names no order"));
     };
     match bridge.order(order).await {
@@ -51,7 +51,7 @@ async fn answer(
     }
 }
 
-fn order(text: &str) -> Option<Order> {
+fn parse_order(text: &str) -> Option<Order> {
     match text.split_whitespace().collect::<Vec<_>>().as_slice() {
         ["promote", rest @ ..]
             if rest.iter().all(|word| ["force", "write-back"].contains(word)) =>

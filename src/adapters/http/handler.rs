@@ -47,8 +47,8 @@ impl Handler {
     /// Makes the handler of `node`.
     #[must_use]
     pub fn new(node: &Node) -> Self {
-        let asked = node.clone();
-        let health = super::router(Arc::new(move || asked.status()));
+        let status_node = node.clone();
+        let health = super::router(Arc::new(move || status_node.status()));
         Self(health.merge(page::without_password(node.clone())))
     }
 

@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::access::{Stream, greet};
+use super::access::{Stream, handshake};
 use super::caller::Caller;
 use crate::transport::port_tls::TlsServer;
 
@@ -25,7 +25,7 @@ use crate::transport::port_tls::TlsServer;
 pub(super) struct BoundedListener {
     listener: TcpListener,
     tls: Option<Arc<TlsServer>>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     timeout: Duration,
     /// The address at which it listens, if that is a single one.
     address: Option<IpAddr>,
@@ -38,10 +38,10 @@ impl BoundedListener {
         connections_max: u16,
         timeout: Duration,
     ) -> Self {
-        let places = Arc::new(Semaphore::new(usize::from(connections_max.max(1))));
+        let permits = Arc::new(Semaphore::new(usize::from(connections_max.max(1))));
         let address = listener.local_addr().ok().map(|address| address.ip());
         let address = address.filter(|address| !address.is_unspecified());
-        Self { listener, tls, places, timeout, address }
+        Self { listener, tls, permits, timeout, address }
     }
 }
 
@@ -50,27 +50,28 @@ impl axum::serve::Listener for BoundedListener {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (BoundedStream, SocketAddr) {
-        let place = Arc::clone(&self.places).acquire_owned().await;
-        let place = place.expect("the semaphore is never closed");
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        let permit = permit.expect("the semaphore is never closed");
         loop {
             match self.listener.accept().await {
                 Ok((stream, address)) => {
                     let deadline = Box::pin(sleep(self.timeout));
                     let timeout = self.timeout;
-                    let called = self.address;
-                    let is_here = Caller::new(address.ip(), called).is_here();
+                    let listen_ip = self.address;
+                    let is_local = Caller::new(address.ip(), listen_ip).is_same_host();
                     let stream = match self.tls.clone() {
-                        Some(tls) => {
-                            Stage::Greeting(Box::pin(greet(tls, stream, address, is_here)))
-                        }
-                        None => Stage::Open(Box::new(stream)),
+                        Some(tls) => StreamState::Handshaking(Box::pin(handshake(
+                            tls, stream, address, is_local,
+                        ))),
+                        None => StreamState::Open(Box::new(stream)),
                     };
-                    let stream = BoundedStream { stream, deadline, timeout, called, _place: place };
+                    let stream =
+                        BoundedStream { stream, deadline, timeout, listen_ip, _permit: permit };
                     return (stream, address);
                 }
                 Err(error) => {
                     tracing::warn!(%error, "http: cannot accept a connection");
-                    sleep(PAUSE).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -82,40 +83,40 @@ impl axum::serve::Listener for BoundedListener {
 }
 
 /// How long to leave the kernel alone when it has no file descriptor left.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The handshake runs in the task of its connection, so that it holds up no other client.
-enum Stage {
-    Greeting(BoxFuture<'static, io::Result<Box<dyn Stream>>>),
+enum StreamState {
+    Handshaking(BoxFuture<'static, io::Result<Box<dyn Stream>>>),
     Open(Box<dyn Stream>),
     Failed,
 }
 
-impl Stage {
+impl StreamState {
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut Box<dyn Stream>>>> {
-        if let Self::Greeting(greeting) = self {
-            *self = ready!(greeting.as_mut().poll(cx)).map_or(Self::Failed, Self::Open);
+        if let Self::Handshaking(handshake) = self {
+            *self = ready!(handshake.as_mut().poll(cx)).map_or(Self::Failed, Self::Open);
         }
         Poll::Ready(match self {
             Self::Open(stream) => Ok(Pin::new(stream)),
-            Self::Greeting(_) | Self::Failed => Err(io::ErrorKind::NotConnected.into()),
+            Self::Handshaking(_) | Self::Failed => Err(io::ErrorKind::NotConnected.into()),
         })
     }
 }
 
 /// A connection with its place and its deadline.
 pub(super) struct BoundedStream {
-    stream: Stage,
+    stream: StreamState,
     deadline: Pin<Box<Sleep>>,
     timeout: Duration,
-    called: Option<IpAddr>,
-    _place: OwnedSemaphorePermit,
+    listen_ip: Option<IpAddr>,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl BoundedStream {
     /// The address of this machine that was called, if the port listens there alone.
-    pub(super) const fn called(&self) -> Option<IpAddr> {
-        self.called
+    pub(super) const fn listen_ip(&self) -> Option<IpAddr> {
+        self.listen_ip
     }
 
     /// Gives the error of a passed deadline, and otherwise has the task woken when it passes.
@@ -126,8 +127,8 @@ impl BoundedStream {
         }
     }
 
-    fn written<T>(&mut self, done: &Poll<io::Result<T>>) {
-        if matches!(done, Poll::Ready(Ok(_))) {
+    fn extend_deadline<T>(&mut self, result: &Poll<io::Result<T>>) {
+        if matches!(result, Poll::Ready(Ok(_))) {
             self.deadline.as_mut().reset(Instant::now() + self.timeout);
         }
     }
@@ -151,9 +152,9 @@ impl AsyncWrite for BoundedStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.poll_deadline(cx)?;
-        let done = ready!(self.stream.poll_open(cx))?.poll_write(cx, bytes);
-        self.written(&done);
-        done
+        let result = ready!(self.stream.poll_open(cx))?.poll_write(cx, bytes);
+        self.extend_deadline(&result);
+        result
     }
 
     fn poll_write_vectored(
@@ -162,9 +163,9 @@ impl AsyncWrite for BoundedStream {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.poll_deadline(cx)?;
-        let done = ready!(self.stream.poll_open(cx))?.poll_write_vectored(cx, slices);
-        self.written(&done);
-        done
+        let result = ready!(self.stream.poll_open(cx))?.poll_write_vectored(cx, slices);
+        self.extend_deadline(&result);
+        result
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -177,11 +178,11 @@ impl AsyncWrite for BoundedStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let done = ready!(self.stream.poll_open(cx))?.poll_shutdown(cx);
+        let result = ready!(self.stream.poll_open(cx))?.poll_shutdown(cx);
         // With TLS it writes, and a client may never read.
-        if done.is_pending() {
+        if result.is_pending() {
             self.poll_deadline(cx)?;
         }
-        done
+        result
     }
 }

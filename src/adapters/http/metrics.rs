@@ -13,7 +13,7 @@ use crate::node::status::{
 use crate::node::system;
 
 /// Writes the metrics of one moment.
-pub(super) fn text(status: &Status) -> String {
+pub(super) fn render(status: &Status) -> String {
     let mut out = String::with_capacity(2_048);
     let Status { node, cluster, .. } = status;
     let labels = [
@@ -76,8 +76,8 @@ fn log(out: &mut String, status: &Status) {
     let is_leader = u64::from(raft.role == Role::Leader);
     let help = "1 if this node is the Raft leader, else 0.";
     gauge(out, "quorate_raft_is_leader", help, is_leader);
-    let has = "1 if this node knows a leader that a majority follows, else 0.";
-    gauge(out, "quorate_raft_has_leader", has, has_leader(status));
+    let help = "1 if this node knows a leader that a majority follows, else 0.";
+    gauge(out, "quorate_raft_has_leader", help, has_leader(status));
     let help = "The current Raft term; it grows with each election.";
     gauge(out, "quorate_raft_term", help, raft.term);
     let help = "Index of the last log entry that this node has applied.";
@@ -95,7 +95,7 @@ fn log(out: &mut String, status: &Status) {
     gauge(out, "quorate_follow_delay_p99_ms", delay, follow.delay_p99_ms);
     let name = "quorate_follow_delay_p99_seconds";
     let delay = "Delay from the leader's timestamp on a log entry until this observer applies it: 99th percentile, in seconds.";
-    head(out, "gauge", name, delay);
+    header(out, "gauge", name, delay);
     let (seconds, millis) = (follow.delay_p99_ms / 1_000, follow.delay_p99_ms % 1_000);
     sample(out, name, format_args!("{seconds}.{millis:03}"));
     let help = "Observers to which this node relays the log.";
@@ -104,7 +104,7 @@ fn log(out: &mut String, status: &Status) {
 
 /// Writes how many keys the state has, its size and its limit.
 fn state(out: &mut String, status: &Status) {
-    head(out, "gauge", "quorate_keys", "Keys by type, in all databases.");
+    header(out, "gauge", "quorate_keys", "Keys by type, in all databases.");
     for (kind, count) in &status.keys {
         sample(out, &format!("quorate_keys{{type=\"{kind}\"}}"), count);
     }
@@ -126,21 +126,21 @@ fn has_leader(status: &Status) -> u64 {
 }
 
 /// Writes how long requests took, as a histogram, and how many failed.
-fn requests(out: &mut String, own: &RequestsStatus) {
+fn requests(out: &mut String, stats: &RequestsStatus) {
     let name = "quorate_request_duration_seconds";
     let help = "Duration of requests on this node; each request of a pipeline counts with the time of its whole batch.";
-    head(out, "histogram", name, help);
+    header(out, "histogram", name, help);
     let mut sum = 0;
-    for (count, most) in own.classes.iter().zip(CLASSES) {
+    for (count, upper_bound) in stats.classes.iter().zip(CLASSES) {
         sum += count;
-        let seconds = Duration::from_micros(most).as_secs_f64();
+        let seconds = Duration::from_micros(upper_bound).as_secs_f64();
         sample(out, &format!("{name}_bucket{{le=\"{seconds}\"}}"), sum);
     }
-    sample(out, &format!("{name}_bucket{{le=\"+Inf\"}}"), own.count);
-    sample(out, &format!("{name}_sum"), Duration::from_micros(own.micros).as_secs_f64());
-    sample(out, &format!("{name}_count"), own.count);
+    sample(out, &format!("{name}_bucket{{le=\"+Inf\"}}"), stats.count);
+    sample(out, &format!("{name}_sum"), Duration::from_micros(stats.micros).as_secs_f64());
+    sample(out, &format!("{name}_count"), stats.count);
     let failed = "Requests that failed because there was no leader or they timed out; some may have been applied.";
-    counter(out, "quorate_requests_failed_total", failed, own.failed);
+    counter(out, "quorate_requests_failed_total", failed, stats.failed);
 }
 
 /// Writes what the system tells of this process, under the names that all programs use.
@@ -152,15 +152,15 @@ fn process(out: &mut String) {
     }
     if let Some([system, user]) = system::processor_time() {
         let name = "process_cpu_seconds_total";
-        head(out, "counter", name, "User and system CPU time of this process, in seconds.");
+        header(out, "counter", name, "User and system CPU time of this process, in seconds.");
         sample(out, name, (system + user).as_secs_f64());
     }
 }
 
 /// A metric of each peer stream: kind, name, help and getter.
-type Column = (&'static str, &'static str, &'static str, fn(&PeerStreamStatus) -> u64);
+type PeerMetric = (&'static str, &'static str, &'static str, fn(&PeerStreamStatus) -> u64);
 
-const PEER_STREAMS: [Column; 17] = [
+const PEER_METRICS: [PeerMetric; 17] = [
     ("gauge", "quorate_lane_up", "1 if the message stream to the peer is up, else 0.", |peer| {
         u64::from(peer.up)
     }),
@@ -247,8 +247,8 @@ const PEER_STREAMS: [Column; 17] = [
 
 /// Writes one sample for each peer under the name of each metric.
 fn peer_streams(out: &mut String, peer_streams: &[PeerStreamStatus]) {
-    for (kind, name, help, value) in PEER_STREAMS {
-        head(out, kind, name, help);
+    for (kind, name, help, value) in PEER_METRICS {
+        header(out, kind, name, help);
         for peer in peer_streams {
             sample(out, &format!("{name}{{peer=\"{}\"}}", peer.peer), value(peer));
         }
@@ -256,31 +256,31 @@ fn peer_streams(out: &mut String, peer_streams: &[PeerStreamStatus]) {
 }
 
 /// Writes what waits for subscribers and what they lost, by cause.
-fn subscribers(out: &mut String, own: &SubscribersStatus) {
+fn subscribers(out: &mut String, stats: &SubscribersStatus) {
     let help = "Subscribers on this node: Redis clients and those of the program.";
-    gauge(out, "quorate_subscribers", help, own.count);
+    gauge(out, "quorate_subscribers", help, stats.count);
     let help = "Subscriptions to channels and patterns on this node.";
-    gauge(out, "quorate_subscriptions", help, own.subscriptions);
+    gauge(out, "quorate_subscriptions", help, stats.subscriptions);
     let help = "Messages queued for subscribers on this node.";
-    gauge(out, "quorate_subscribers_queued", help, own.queued);
+    gauge(out, "quorate_subscribers_queued", help, stats.queued);
     let bytes = "Bytes of messages queued for subscribers on this node, with overhead.";
-    gauge(out, "quorate_subscribers_queued_bytes", bytes, own.queued_bytes);
+    gauge(out, "quorate_subscribers_queued_bytes", bytes, stats.queued_bytes);
     let name = "quorate_subscribers_lost_total";
-    head(
+    header(
         out,
         "counter",
         name,
         "Messages that subscribers on this node lost, by cause: a slow subscriber, or a link between nodes.",
     );
-    sample(out, &format!("{name}{{cause=\"slow\"}}"), own.lost_slow);
-    sample(out, &format!("{name}{{cause=\"link\"}}"), own.lost_link);
+    sample(out, &format!("{name}{{cause=\"slow\"}}"), stats.lost_slow);
+    sample(out, &format!("{name}{{cause=\"link\"}}"), stats.lost_link);
     let uncounted = "Times that subscribers on this node lost an unknown number of messages.";
-    counter(out, "quorate_subscribers_lost_uncounted_total", uncounted, own.lost_uncounted);
+    counter(out, "quorate_subscribers_lost_uncounted_total", uncounted, stats.lost_uncounted);
     let replaced =
         "Queued messages replaced by a newer one, for subscriptions that want only the latest.";
-    counter(out, "quorate_subscribers_replaced_total", replaced, own.replaced);
+    counter(out, "quorate_subscribers_replaced_total", replaced, stats.replaced);
     let help = "Subscribers on this node that were disconnected for reading too slowly.";
-    counter(out, "quorate_subscribers_cut_total", help, own.cut);
+    counter(out, "quorate_subscribers_cut_total", help, stats.cut);
 }
 
 fn count(number: usize) -> u64 {
@@ -296,11 +296,11 @@ fn counter(out: &mut String, name: &str, help: &str, value: u64) {
 }
 
 fn metric(out: &mut String, kind: &str, name: &str, help: &str, value: u64) {
-    head(out, kind, name.split('{').next().unwrap_or(name), help);
+    header(out, kind, name.split('{').next().unwrap_or(name), help);
     sample(out, name, value);
 }
 
-fn head(out: &mut String, kind: &str, family: &str, help: &str) {
+fn header(out: &mut String, kind: &str, family: &str, help: &str) {
     writeln!(out, "# HELP {family} {help}\n# TYPE {family} {kind}")
         .expect("writing to a string cannot fail");
 }

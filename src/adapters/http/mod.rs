@@ -36,13 +36,13 @@ use self::caller::Caller;
 pub use self::config::Config;
 pub use self::handler::{Answer, Handler};
 use self::listener::BoundedListener;
-use self::recover::Recover;
+use self::recover::RecoverFn;
 use crate::bridge::Bridge;
 use crate::node::Node;
 use crate::node::status::{self, Status};
 
 /// Asks the node how it is; cheap, and never waits.
-type Ask = Arc<dyn Fn() -> Status + Send + Sync>;
+type StatusFn = Arc<dyn Fn() -> Status + Send + Sync>;
 
 /// An open HTTP port. It closes when this is dropped.
 #[derive(Debug)]
@@ -95,45 +95,45 @@ impl Server {
         config: &Config,
         access: Access,
     ) -> BoxFuture<'_, Result<Self, Error>> {
-        let (asked, recovering) = (node.clone(), node.clone());
-        let recover: Recover = Arc::new(move || {
-            let node = recovering.clone();
+        let (status_node, recover_node) = (node.clone(), node.clone());
+        let recover: RecoverFn = Arc::new(move || {
+            let node = recover_node.clone();
             Box::pin(async move { node.recover().await })
         });
         Box::pin(async move {
-            let failed = |source| Error::Bind { address: config.listen, source };
-            let page = page::router(node.clone(), config).map_err(failed)?;
+            let bind_error = |source| Error::Bind { address: config.listen, source };
+            let page = page::router(node.clone(), config).map_err(bind_error)?;
             let backup = backup::router(node);
-            let ask = Arc::new(move || asked.status());
-            let others = page.merge(backup).merge(follow::router(bridge));
-            Self::start(ask, recover, others, config, &access).await
+            let get_status = Arc::new(move || status_node.status());
+            let extra_routes = page.merge(backup).merge(follow::router(bridge));
+            Self::start(get_status, recover, extra_routes, config, &access).await
         })
     }
 
     async fn start(
-        ask: Ask,
-        recover: Recover,
-        others: Router,
+        get_status: StatusFn,
+        recover: RecoverFn,
+        extra_routes: Router,
         config: &Config,
         access: &Access,
     ) -> Result<Self, Error> {
-        let failed = |source| Error::Bind { address: config.listen, source };
-        let listener = TcpListener::bind(config.listen).await.map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
+        let bind_error = |source| Error::Bind { address: config.listen, source };
+        let listener = TcpListener::bind(config.listen).await.map_err(bind_error)?;
+        let address = listener.local_addr().map_err(bind_error)?;
         if !address.ip().is_loopback() {
             tracing::warn!(%address, "other machines can read /status and /metrics, which ask for no password");
         }
         let tls = access.server()?;
-        let watching = tls.clone().map(|server| server.watch("http"));
+        let tls_watcher = tls.clone().map(|server| server.watch("http"));
         let bounded =
             BoundedListener::new(listener, tls, config.connections_max, config.request_timeout);
         let recover = recover::router(recover);
-        let paths = router(ask).merge(recover).merge(others);
-        let serving = axum::serve(bounded, paths.into_make_service_with_connect_info::<Caller>());
+        let routes = router(get_status).merge(recover).merge(extra_routes);
+        let serving = axum::serve(bounded, routes.into_make_service_with_connect_info::<Caller>());
         let task = tokio::spawn(async move {
             tokio::select! {
                 served = serving.into_future() => served,
-                Some(()) = OptionFuture::from(watching) => Ok(()),
+                Some(()) = OptionFuture::from(tls_watcher) => Ok(()),
             }
         });
         Ok(Self { address, task })
@@ -160,13 +160,13 @@ impl Drop for Server {
     }
 }
 
-fn router(ask: Ask) -> Router {
+fn router(get_status: StatusFn) -> Router {
     Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         .route("/status", get(status_json))
         .route("/metrics", get(metrics_text))
-        .with_state(ask)
+        .with_state(get_status)
 }
 
 /// Answers as long as the process can answer at all.
@@ -174,8 +174,8 @@ async fn healthz() -> &'static str {
     "ok\n"
 }
 
-async fn readyz(State(ask): State<Ask>) -> Response {
-    let node = ask().node;
+async fn readyz(State(get_status): State<StatusFn>) -> Response {
+    let node = get_status().node;
     if node.state == status::State::Ready {
         return "ok\n".into_response();
     }
@@ -183,11 +183,11 @@ async fn readyz(State(ask): State<Ask>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
 }
 
-async fn status_json(State(ask): State<Ask>) -> Json<Status> {
-    Json(ask())
+async fn status_json(State(get_status): State<StatusFn>) -> Json<Status> {
+    Json(get_status())
 }
 
-async fn metrics_text(State(ask): State<Ask>) -> Response {
+async fn metrics_text(State(get_status): State<StatusFn>) -> Response {
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (kind, metrics::text(&ask())).into_response()
+    (kind, metrics::render(&get_status())).into_response()
 }

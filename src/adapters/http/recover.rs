@@ -18,21 +18,21 @@ use super::caller::Caller;
 use crate::consensus::{Recovered, Refusal};
 use crate::node::operator;
 
-type Answer = Pin<Box<dyn Future<Output = Result<Recovered, Refusal>> + Send>>;
+type RecoverFuture = Pin<Box<dyn Future<Output = Result<Recovered, Refusal>> + Send>>;
 
 /// Has the node recover.
-pub(super) type Recover = Arc<dyn Fn() -> Answer + Send + Sync>;
+pub(super) type RecoverFn = Arc<dyn Fn() -> RecoverFuture + Send + Sync>;
 
 /// The header by which a caller confirms that it means this port.
 pub(super) const HEADER: &str = "quorate-recover";
 
 /// Makes the path.
-pub(super) fn router(recover: Recover) -> Router {
-    Router::new().route("/recover", post(answer)).with_state(recover)
+pub(super) fn router(recover: RecoverFn) -> Router {
+    Router::new().route("/recover", post(handle)).with_state(recover)
 }
 
-async fn answer(
-    State(recover): State<Recover>,
+async fn handle(
+    State(recover): State<RecoverFn>,
     ConnectInfo(caller): ConnectInfo<Caller>,
     headers: HeaderMap,
 ) -> Response {
@@ -45,7 +45,7 @@ async fn answer(
         return refused(StatusCode::FORBIDDEN, &format!("the header '{HEADER}' is missing"));
     }
     match recover().await {
-        Ok(recovered) => Json(operator::describe(&recovered)).into_response(),
+        Ok(recovered) => Json(operator::recovery_json(&recovered)).into_response(),
         Err(refusal) => refused(StatusCode::CONFLICT, &refusal.to_string()),
     }
 }

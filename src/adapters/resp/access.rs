@@ -70,19 +70,19 @@ impl Access {
 
     /// Checks the values, and reads the TLS files.
     pub(super) fn prepare(&self) -> Result<Option<Arc<TlsServer>>, Error> {
-        let refused = |key, reason| Error::Access { key, reason };
+        let invalid = |key, reason| Error::Access { key, reason };
         if let Some(host) = self.advertise_host.as_ref().filter(|host| !is_host_name(host)) {
             let reason = format!(
                 "{host:?} is not 1 to 253 letters, digits, '.', '-' and '_', without a port"
             );
-            return Err(refused("advertise_host", reason));
+            return Err(invalid("advertise_host", reason));
         }
         if self.unix_socket_mode > 0o777 {
             let reason = format!("{} exceeds 0o777; write it as 0o660", self.unix_socket_mode);
-            return Err(refused("unix_socket_mode", reason));
+            return Err(invalid("unix_socket_mode", reason));
         }
         let server = self.tls.as_ref().map(TlsServer::new).transpose();
-        server.map_err(|error| refused("tls", error.to_string()))
+        server.map_err(|error| invalid("tls", error.to_string()))
     }
 }
 
@@ -105,8 +105,8 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_with_their_line_or_key() {
-        for (text, named) in [
+    fn errors_name_their_line_or_key() {
+        for (text, expected) in [
             ("[resp]\nunix_socket = 'a'\nprot = 1", "line 3: unknown field `prot`"),
             ("[resp]\ncluster = true\nunix_socket = 1", "line 3: invalid type"),
             ("[resp.tls]\nkey_file = 'a'", "missing field `certificate_file`"),
@@ -115,7 +115,7 @@ mod tests {
             ("[resp]\nadvertise_host = 'a:1'", "without a port"),
         ] {
             let error = read(text).unwrap_err();
-            assert!(error.contains(named), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 

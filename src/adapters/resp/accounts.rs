@@ -55,7 +55,7 @@ impl Accounts for Node {
     }
 
     async fn spread_users(&self) {
-        self.spread_users().await;
+        self.propagate_users().await;
     }
 
     async fn reread_users(&self) -> Result<Option<UsersFile>, String> {

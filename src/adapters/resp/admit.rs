@@ -5,10 +5,10 @@
 
 use bytes::Bytes;
 
-use super::commands::{self, Row};
+use super::commands::{self, PortCommand};
 use super::connection::Connection;
 use super::login::NO_AUTH;
-use super::transaction::{Limits, Queued};
+use super::transaction::{Limits, QueuedCommand};
 use crate::command::arguments::Arguments;
 use crate::command::table::{self, Spec};
 use crate::command::{Command, Error, unknown_command};
@@ -22,7 +22,7 @@ pub(super) enum Route {
     /// To the node.
     Keyspace(&'static Spec),
     /// The port answers it itself.
-    Port(&'static Row),
+    Port(&'static PortCommand),
 }
 
 impl Route {
@@ -44,8 +44,8 @@ impl Connection {
         let text = match route(words) {
             Ok(route) => match self
                 .refusal(&route, words)
-                .or_else(|| many_words(&route, words))
-                .or_else(|| self.long_key(&route, words))
+                .or_else(|| word_count_error(&route, words))
+                .or_else(|| self.key_length_error(&route, words))
             {
                 None => return Ok(route),
                 Some(text) => text,
@@ -69,10 +69,10 @@ impl Connection {
             Route::Keyspace(_) => None,
             Route::Port(row) => Some(*row),
         };
-        if !self.is_authenticated && !row.is_some_and(|row| row.has(commands::ALWAYS)) {
+        if !self.is_authenticated && !row.is_some_and(|row| row.has(commands::PRE_AUTH)) {
             return Some(NO_AUTH.to_owned());
         }
-        if let Some(text) = self.refusal_of_user(words) {
+        if let Some(text) = self.acl_error(words) {
             return Some(text);
         }
         if self.is_subscriber_only() && !row.is_some_and(|row| row.has(commands::SUBSCRIBER)) {
@@ -89,7 +89,7 @@ impl Connection {
     }
 
     /// The refusal of a key that is too long.
-    fn long_key(&self, route: &Route, words: &[Bytes]) -> Option<String> {
+    fn key_length_error(&self, route: &Route, words: &[Bytes]) -> Option<String> {
         if !matches!(route, Route::Keyspace(_)) {
             return None;
         }
@@ -99,7 +99,7 @@ impl Connection {
     }
 
     /// Tells whether the command is queued, as MULTI is open.
-    pub(super) fn queues(&self, route: Route) -> bool {
+    pub(super) fn should_queue(&self, route: Route) -> bool {
         let is_unqueued = matches!(route, Route::Port(row) if row.has(commands::UNQUEUED));
         self.transaction.is_some() && !is_unqueued
     }
@@ -108,7 +108,7 @@ impl Connection {
     ///
     /// # Errors
     /// With the text for the client when too much is queued.
-    pub(super) fn queue(&mut self, queued: Queued, bytes: usize) -> Result<(), String> {
+    pub(super) fn queue(&mut self, queued: QueuedCommand, bytes: usize) -> Result<(), String> {
         let config = &self.shared.config;
         let limits = Limits {
             requests_max: config.transaction_requests_max,
@@ -120,19 +120,19 @@ impl Connection {
 }
 
 /// The refusal of more words than the port goes through in one go.
-fn many_words(route: &Route, words: &[Bytes]) -> Option<String> {
+fn word_count_error(route: &Route, words: &[Bytes]) -> Option<String> {
     let Route::Port(row) = route else { return None };
     let count = words.len();
     let name = row.name;
-    (count > WORDS_MAX && !row.has(commands::MANY))
+    (count > WORDS_MAX && !row.has(commands::MANY_ARGS))
         .then(|| format!("ERR '{name}' with {count} words exceeds limit of {WORDS_MAX}"))
 }
 
 /// Makes a command on the keyspace of its words.
 pub(super) fn parse(spec: &'static Spec, words: &[Bytes]) -> Result<Command, Error> {
     let parse = spec.parse.ok_or_else(|| Error::Text(unknown_command(words).into()))?;
-    let named = if spec.name.contains('|') { 2 } else { 1 };
-    parse(&mut Arguments::new(spec.name, words.get(named..).unwrap_or_default()))
+    let name_words = if spec.name.contains('|') { 2 } else { 1 };
+    parse(&mut Arguments::new(spec.name, words.get(name_words..).unwrap_or_default()))
 }
 
 pub(super) fn route(words: &[Bytes]) -> Result<Route, String> {

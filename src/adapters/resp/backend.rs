@@ -15,17 +15,17 @@ use super::discovery::Discovery;
 use crate::command::eviction::EvictionPolicy;
 use crate::command::{Level, Reply, Request};
 use crate::consensus::{Client, Tracker, Trackers};
-use crate::keyspace::{Flags, Keyspace, Size, Snapshot, Tally, Usage};
+use crate::keyspace::{Flags, KeyStats, Keyspace, Size, Snapshot, Usage};
 use crate::node::bind::Patterns;
 use crate::node::dumps::Dumps;
 use crate::node::status::State;
-use crate::node::{self, Attendant, Node};
+use crate::node::{self, ClientQueryHandler, Node};
 use crate::pubsub::{self, Draft, Kind, QueueLimits, RequestError, Subscriber, SubscribersReport};
 use crate::time::Timestamp;
 
 /// What INFO and its kin tell of a node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Facts {
+pub(super) struct NodeInfo {
     pub(super) node_id: String,
     pub(super) node_name: String,
     /// Whether it cannot serve yet, but will.
@@ -56,29 +56,29 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
 
     /// What is added to a client's number to make its id. A node's own id has 52 random bits, so the ids of two nodes' clients are far
     /// apart, and JavaScript's numbers hold them.
-    fn client_ids_begin(&self) -> u64 {
+    fn client_id_base(&self) -> u64 {
         0
     }
 
     /// Lets a port answer the other ports of the cluster.
-    fn attend(&self, _port: Weak<dyn Attendant>) {}
+    fn register_port(&self, _port: Weak<dyn ClientQueryHandler>) {}
 
-    async fn ask_other_ports(
+    async fn query_other_ports(
         &self,
-        _asker: &dyn Attendant,
+        _asker: &dyn ClientQueryHandler,
         _words: &[Bytes],
         _bytes_max: usize,
     ) -> Vec<u8> {
         Vec::new()
     }
 
-    async fn copies(&self, _wanted: usize, _stop: BoxFuture<'_, ()>) -> usize {
+    async fn await_copies(&self, _wanted: usize, _stop: BoxFuture<'_, ()>) -> usize {
         0
     }
 
     /// Hits, misses and expired keys since the node's start.
-    fn tally(&self) -> Tally {
-        Tally::default()
+    fn key_stats(&self) -> KeyStats {
+        KeyStats::default()
     }
 
     /// Tells whether the log can carry the flags of keyspace notifications.
@@ -148,7 +148,7 @@ pub(super) trait Backend: Accounts + Discovery + Send + Sync + 'static {
 
     async fn pattern_count(&self) -> u64;
 
-    fn facts(&self) -> Facts;
+    fn node_info(&self) -> NodeInfo;
 
     /// How many keys each database has on this node.
     fn sizes(&self) -> Vec<Size>;
@@ -201,29 +201,29 @@ impl Backend for Node {
         self.client()
     }
 
-    fn client_ids_begin(&self) -> u64 {
+    fn client_id_base(&self) -> u64 {
         self.id().as_u64()
     }
 
-    fn attend(&self, port: Weak<dyn Attendant>) {
-        self.attend(port);
+    fn register_port(&self, port: Weak<dyn ClientQueryHandler>) {
+        self.add_query_handler(port);
     }
 
-    async fn ask_other_ports(
+    async fn query_other_ports(
         &self,
-        asker: &dyn Attendant,
+        asker: &dyn ClientQueryHandler,
         words: &[Bytes],
         bytes_max: usize,
     ) -> Vec<u8> {
-        self.ask_other_ports(asker, words, bytes_max).await
+        self.query_other_ports(asker, words, bytes_max).await
     }
 
-    async fn copies(&self, wanted: usize, stop: BoxFuture<'_, ()>) -> usize {
-        self.copies(wanted, stop).await
+    async fn await_copies(&self, wanted: usize, stop: BoxFuture<'_, ()>) -> usize {
+        self.wait_for_replicas(wanted, stop).await
     }
 
-    fn tally(&self) -> Tally {
-        self.consensus().tally()
+    fn key_stats(&self) -> KeyStats {
+        self.consensus().key_stats()
     }
 
     fn shares_notify_flags(&self) -> bool {
@@ -348,9 +348,9 @@ impl Backend for Node {
         self.consensus().trackers()
     }
 
-    fn facts(&self) -> Facts {
+    fn node_info(&self) -> NodeInfo {
         let status = self.status();
-        Facts {
+        NodeInfo {
             node_id: status.node.id.to_string(),
             node_name: status.node.name,
             is_loading: matches!(status.node.state, State::Joining | State::Syncing),

@@ -3,8 +3,8 @@
 //! Keeps the node's replies, refusals and publish counts in order. Invariant: each request to the
 //! node has one slot, in the same order.
 
-use super::recheck::Admitted;
-use crate::bridge::Verbatim;
+use super::recheck::RawRequest;
+use crate::bridge::RawCommand;
 use crate::command::{Error, Operation, Request};
 use crate::pubsub::{self, Counts, Draft};
 
@@ -15,20 +15,20 @@ pub(super) struct CommandBatch {
     pub(super) drafts: Vec<Draft>,
     pub(super) requests: Vec<Request>,
     /// The words of each, for the case that the user changes on their way.
-    pub(super) admitted: Vec<Admitted>,
+    pub(super) admitted: Vec<RawRequest>,
     /// The same as their client has sent them, if the node has a bridge.
-    pub(super) verbatim: Vec<Verbatim>,
-    pub(super) slots: Vec<Slot>,
+    pub(super) verbatim: Vec<RawCommand>,
+    pub(super) slots: Vec<ReplySlot>,
     /// The command whose slot comes next; empty for one that was rejected.
     pub(super) command: &'static str,
     /// How many bytes the requests have.
     bytes: usize,
     /// How many of the requests may have replies that are much larger than they are.
-    gathering: usize,
+    bulk_reads: usize,
 }
 
 /// Commands whose replies are put together from the elements of collections. Values of strings are shared and cost nothing.
-const GATHERING: [&str; 16] = [
+const BULK_READS: [&str; 16] = [
     "hgetall",
     "hkeys",
     "hrandfield",
@@ -50,38 +50,42 @@ const GATHERING: [&str; 16] = [
 /// How many commands of a pipeline that gather elements are given to the node at once: their replies are in memory together. It
 /// follows what the client asks for.
 #[derive(Debug)]
-pub(super) struct Gathering {
+pub(super) struct BulkReadLimit {
     max: usize,
 }
 
-impl Default for Gathering {
+impl Default for BulkReadLimit {
     fn default() -> Self {
-        Self { max: Self::FIRST }
+        Self { max: Self::INITIAL }
     }
 }
 
-impl Gathering {
+impl BulkReadLimit {
     /// As long as nothing is known of the client.
-    const FIRST: usize = 8;
+    const INITIAL: usize = 8;
     /// Replies of more than this together are many.
-    const MANY: usize = 1024 * 1024;
+    const LARGE_BATCH_BYTES: usize = 1024 * 1024;
 
     /// Learns from the size of the replies to one batch.
-    pub(super) fn learn(&mut self, size: usize) {
-        self.max = if size > Self::MANY { 1 } else { self.max.saturating_mul(2).min(1 << 16) };
+    pub(super) fn adjust(&mut self, size: usize) {
+        self.max = if size > Self::LARGE_BATCH_BYTES {
+            1
+        } else {
+            self.max.saturating_mul(2).min(1 << 16)
+        };
     }
 }
 
 /// The place of one reply.
-pub(super) struct Slot {
-    pub(super) answer: Answer,
+pub(super) struct ReplySlot {
+    pub(super) source: ReplySource,
     /// Whether the client wants no reply.
     pub(super) is_silent: bool,
     pub(super) command: &'static str,
 }
 
 /// Where a reply comes from.
-pub(super) enum Answer {
+pub(super) enum ReplySource {
     /// The next one of the node.
     Node,
     /// The same for a `RESTORE` with this mistake; see `restore.rs`.
@@ -95,31 +99,31 @@ pub(super) enum Answer {
 }
 
 /// What the messages of a batch came to, in their order.
-pub(super) struct Published {
+pub(super) struct ReceiverCounts {
     runs: std::vec::IntoIter<Result<Counts, pubsub::Error>>,
-    known: std::vec::IntoIter<u64>,
+    ready: std::vec::IntoIter<u64>,
 }
 
-impl Published {
+impl ReceiverCounts {
     pub(super) fn new(runs: Vec<Result<Counts, pubsub::Error>>) -> Self {
-        Self { runs: runs.into_iter(), known: Vec::new().into_iter() }
+        Self { runs: runs.into_iter(), ready: Vec::new().into_iter() }
     }
 
     /// Waits until it is known how many received the next message.
     pub(super) async fn next(&mut self) -> Result<u64, pubsub::Error> {
         loop {
-            if let Some(count) = self.known.next() {
+            if let Some(count) = self.ready.next() {
                 return Ok(count);
             }
             let run = self.runs.next().unwrap_or(Err(pubsub::Error::Closed))?;
-            self.known = run.each().await.into_iter();
+            self.ready = run.wait_all().await.into_iter();
         }
     }
 }
 
 impl CommandBatch {
-    pub(super) fn push(&mut self, answer: Answer, is_silent: bool) {
-        self.slots.push(Slot { answer, is_silent, command: self.command });
+    pub(super) fn push(&mut self, source: ReplySource, is_silent: bool) {
+        self.slots.push(ReplySlot { source, is_silent, command: self.command });
     }
 
     /// Adds a command for the node.
@@ -130,23 +134,23 @@ impl CommandBatch {
         bytes: usize,
         is_silent: bool,
     ) {
-        self.gathering = self.gathering.saturating_add(usize::from(GATHERING.contains(&name)));
+        self.bulk_reads = self.bulk_reads.saturating_add(usize::from(BULK_READS.contains(&name)));
         self.requests.push(Request::One(operation));
         self.bytes = self.bytes.saturating_add(bytes);
-        self.push(Answer::Node, is_silent);
+        self.push(ReplySource::Node, is_silent);
     }
 
     /// Adds the question that stands for a `RESTORE` with a mistake.
     pub(super) fn push_restore(
         &mut self,
-        question: Operation,
-        mistake: Error,
+        probe: Operation,
+        error: Error,
         bytes: usize,
         is_silent: bool,
     ) {
-        self.requests.push(Request::One(question));
+        self.requests.push(Request::One(probe));
         self.bytes = self.bytes.saturating_add(bytes);
-        self.push(Answer::Restore(mistake), is_silent);
+        self.push(ReplySource::Restore(error), is_silent);
     }
 
     /// Adds a message to be published.
@@ -154,7 +158,7 @@ impl CommandBatch {
         let size = draft.channel.len().saturating_add(draft.payload.len());
         self.bytes = self.bytes.saturating_add(size);
         self.drafts.push(draft);
-        self.push(Answer::Published, is_silent);
+        self.push(ReplySource::Published, is_silent);
     }
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -166,15 +170,15 @@ impl CommandBatch {
         &self,
         requests_max: usize,
         bytes_max: usize,
-        gathering: &Gathering,
+        bulk_limit: &BulkReadLimit,
     ) -> bool {
         self.slots.len() >= requests_max
             || self.bytes >= bytes_max
-            || self.gathering >= gathering.max
+            || self.bulk_reads >= bulk_limit.max
     }
 
     /// Tells whether some of its replies are put together from elements.
-    pub(super) const fn gathers(&self) -> bool {
-        self.gathering > 0
+    pub(super) const fn has_bulk_reads(&self) -> bool {
+        self.bulk_reads > 0
     }
 }

@@ -17,12 +17,12 @@ pub(super) struct Binder {
     patterns: Patterns,
     client: Client,
     /// What the client has chosen for all its writes; none leaves it to the patterns.
-    pub(super) chosen: Option<BindTo>,
+    pub(super) bind_to: Option<BindTo>,
 }
 
 impl Binder {
     pub(super) const fn new(patterns: Patterns, client: Client) -> Self {
-        Self { patterns, client, chosen: None }
+        Self { patterns, client, bind_to: None }
     }
 
     /// Makes an operation of a command, bound as the client has chosen or the patterns say.
@@ -30,23 +30,23 @@ impl Binder {
     /// # Errors
     /// With the text for the client when too many clients have yet to be released.
     pub(super) fn operation(&self, database: u8, command: Command) -> Result<Operation, Error> {
-        self.operation_as(self.chosen, database, command)
+        self.operation_as(self.bind_to, database, command)
     }
 
     /// The same for a choice that is made within a transaction.
     pub(super) fn operation_as(
         &self,
-        chosen: Option<BindTo>,
+        bind_to: Option<BindTo>,
         database: u8,
         mut command: Command,
     ) -> Result<Operation, Error> {
         if let Command::Script(ScriptCommand::Run(run)) = &mut command
-            && chosen.is_none()
+            && bind_to.is_none()
         {
             let bound = |(pattern, to)| Ok((pattern, self.bind(to)?));
             run.bindings = self.patterns.all().map(bound).collect::<Result<_, Error>>()?;
         }
-        let to = match chosen {
+        let to = match bind_to {
             Some(to) => Some(to).filter(|_| command.is_write()),
             None => self.patterns.to(&command),
         };
@@ -57,12 +57,12 @@ impl Binder {
     fn bind(&self, to: BindTo) -> Result<Binding, Error> {
         match to {
             BindTo::Node => Ok(Binding::Node),
-            BindTo::Connection => self.client.bind().ok_or_else(too_many),
+            BindTo::Connection => self.client.bind().ok_or_else(too_many_clients),
         }
     }
 }
 
-fn too_many() -> Error {
+fn too_many_clients() -> Error {
     let text = format!(
         "TRYAGAIN {BOUND_MAX} clients with bound state have yet to be released; the command had no effect"
     );
@@ -77,7 +77,7 @@ fn too_many() -> Error {
 ///
 /// # Errors
 /// When it is something else.
-pub(super) fn choice(words: &[Bytes]) -> Result<Option<BindTo>, Error> {
+pub(super) fn parse_bind(words: &[Bytes]) -> Result<Option<BindTo>, Error> {
     let is = |at: usize, keyword: &str| {
         words.get(at).is_some_and(|word| word.eq_ignore_ascii_case(keyword.as_bytes()))
     };

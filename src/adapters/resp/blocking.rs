@@ -2,7 +2,7 @@
 //! pause.
 //!
 //! Ends the wait on the command's timeout, on CLIENT UNBLOCK, or when the connection ends.
-//! `handed.rs` checks that the client received its element. Invariant: while a client waits, none
+//! `pop_delivery.rs` checks that the client received its element. Invariant: while a client waits, none
 //! of its later commands runs.
 
 use std::sync::Arc;
@@ -15,26 +15,26 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, sleep_until};
 
 use super::admit::Route;
-use super::drive::{Driver, End};
+use super::driver::{CloseReason, Driver};
 use super::transaction::Transaction;
-use crate::bridge::{Pass, Verbatim};
+use crate::bridge::{RawCommand, RoutePermit};
 use crate::command::{Error, Operation, Reply, users};
 use crate::consensus::Receipt;
 use crate::node::{self, Interrupt};
 use crate::pubsub::RequestError;
 
 /// How a wait has ended.
-enum Served {
+enum WaitOutcome {
     Node(Result<(Reply, Option<Receipt>), node::Error>),
     /// With these bytes from the Redis behind a bridge.
     Redis(BytesMut),
 }
 
-fn refused(text: String) -> Served {
-    Served::Node(Ok((Error::Text(text.into()).into(), None)))
+fn refused(text: String) -> WaitOutcome {
+    WaitOutcome::Node(Ok((Error::Text(text.into()).into(), None)))
 }
 
-impl Served {
+impl WaitOutcome {
     fn is_outdated(&self) -> bool {
         matches!(self, Self::Node(Ok((reply, _))) if users::is_outdated(reply))
     }
@@ -54,52 +54,53 @@ impl Driver {
         &mut self,
         operation: Operation,
         words: Vec<Bytes>,
-        verbatim: Option<Verbatim>,
+        verbatim: Option<RawCommand>,
         is_silent: bool,
-    ) -> Result<(), End> {
+    ) -> Result<(), CloseReason> {
         self.flush().await?;
-        self.confirm()?;
+        self.confirm_pop()?;
         self.write().await?;
         // A wait that a bridge has ended begins again on the other side.
-        let served = loop {
-            let pass = self.connection.pass().await;
-            if let Some(text) = self.connection.late_refusal(&words, false) {
+        let outcome = loop {
+            let permit = self.connection.permit().await;
+            if let Some(text) = self.connection.recheck_acl(&words, false) {
                 break refused(text);
             }
-            self.connection.login.waiting = Some(words.clone());
+            self.connection.login.blocked_command = Some(words.clone());
             let version = self.connection.login.version();
             let is_recalled = Arc::new(AtomicBool::new(false));
-            let (wake, woken) = oneshot::channel();
-            self.connection.card.begin_wait(wake);
-            let for_redis = verbatim.as_ref().filter(|_| pass.as_ref().is_some_and(Pass::is_redis));
+            let (wake_tx, wake_rx) = oneshot::channel();
+            self.connection.handle.begin_wait(wake_tx);
+            let for_redis =
+                verbatim.as_ref().filter(|_| permit.as_ref().is_some_and(RoutePermit::is_redis));
             // Redis measures the time itself.
-            let asked =
-                interrupt(operation.command.timeout().filter(|_| for_redis.is_none()), woken);
-            let interrupt = or_recalled(asked, pass.as_ref(), Arc::clone(&is_recalled));
-            let served = self.wait(operation.clone(), for_redis, interrupt).await?;
-            self.connection.card.end_wait();
-            self.connection.login.waiting = None;
-            self.follow_users();
+            let unblock =
+                interrupt(operation.command.timeout().filter(|_| for_redis.is_none()), wake_rx);
+            let interrupt = or_recalled(unblock, permit.as_ref(), Arc::clone(&is_recalled));
+            let outcome = self.wait(operation.clone(), for_redis, interrupt).await?;
+            self.connection.handle.end_wait();
+            self.connection.login.blocked_command = None;
+            self.refresh_user();
             // What it has popped goes back with the receipt.
-            if let Some(text) = self.connection.late_refusal(&words, false) {
+            if let Some(text) = self.connection.recheck_acl(&words, false) {
                 break refused(text);
             }
-            if served.is_outdated() && version != self.connection.login.version() {
+            if outcome.is_outdated() && version != self.connection.login.version() {
                 continue;
             }
-            if !(is_recalled.load(Ordering::Relaxed) && served.is_unblocked()) {
-                break served;
+            if !(is_recalled.load(Ordering::Relaxed) && outcome.is_unblocked()) {
+                break outcome;
             }
         };
-        match served {
-            Served::Node(Ok((reply, Some(receipt)))) => {
-                self.hand(reply, receipt, is_silent).await?
+        match outcome {
+            WaitOutcome::Node(Ok((reply, Some(receipt)))) => {
+                self.deliver_pop(reply, receipt, is_silent).await?
             }
-            Served::Node(reply) => {
+            WaitOutcome::Node(reply) => {
                 self.write_reply(reply.map(|(reply, _)| reply), is_silent).await;
             }
-            Served::Redis(_) if is_silent => {}
-            Served::Redis(reply) => {
+            WaitOutcome::Redis(_) if is_silent => {}
+            WaitOutcome::Redis(reply) => {
                 self.connection.out.add_bytes(reply);
                 self.drain().await?;
             }
@@ -110,28 +111,31 @@ impl Driver {
     async fn wait(
         &mut self,
         operation: Operation,
-        for_redis: Option<&Verbatim>,
+        for_redis: Option<&RawCommand>,
         interrupt: BoxFuture<'static, Interrupt>,
-    ) -> Result<Served, End> {
+    ) -> Result<WaitOutcome, CloseReason> {
         if let Some(command) = for_redis
             && let Some(mut proxy) = self.connection.proxy.take()
         {
             let reply = self.pump_until(Box::pin(proxy.wait(command, interrupt))).await;
             self.connection.proxy = Some(proxy);
-            return reply.map(Served::Redis);
+            return reply.map(WaitOutcome::Redis);
         }
         let backend = Arc::clone(&self.connection.shared.backend);
         let caller = self.connection.login.caller();
-        self.pump_until(backend.wait_for(caller, operation, interrupt)).await.map(Served::Node)
+        self.pump_until(backend.wait_for(caller, operation, interrupt)).await.map(WaitOutcome::Node)
     }
 
-    pub(super) async fn pump_until<T>(&mut self, mut wait: BoxFuture<'_, T>) -> Result<T, End> {
+    pub(super) async fn pump_until<T>(
+        &mut self,
+        mut wait: BoxFuture<'_, T>,
+    ) -> Result<T, CloseReason> {
         loop {
             tokio::select! {
                 biased;
                 reply = &mut wait => return Ok(reply),
                 // The end of the connection drops the wait, which ends it.
-                pumped = self.pump(true) => pumped?,
+                result = self.pump(true) => result?,
             }
         }
     }
@@ -140,7 +144,11 @@ impl Driver {
     ///
     /// Reply: what the responder replies, or an error whose first word tells which one: `NORESPONDERS`, `GONE`, `DECLINED`,
     /// `TIMEOUT`, `BUSY`, or `ERR` for the rest. A time-out of 0 is none.
-    pub(super) async fn ask(&mut self, words: &[Bytes], is_silent: bool) -> Result<(), End> {
+    pub(super) async fn send_request(
+        &mut self,
+        words: &[Bytes],
+        is_silent: bool,
+    ) -> Result<(), CloseReason> {
         self.flush().await?;
         self.await_sync().await?;
         let [_, channel, payload, time, ..] = words else { return Ok(()) };
@@ -151,26 +159,26 @@ impl Driver {
         };
         let time = if time == 0 { Duration::MAX } else { Duration::from_millis(time) };
         self.write().await?;
-        let (wake, woken) = oneshot::channel();
-        self.connection.card.begin_wait(wake);
+        let (wake_tx, wake_rx) = oneshot::channel();
+        self.connection.handle.begin_wait(wake_tx);
         let backend = Arc::clone(&self.connection.shared.backend);
-        let mut asking = backend.request(channel.clone(), payload.clone(), time);
-        let mut unblocked = Box::pin(interrupt(None, woken));
+        let mut request = backend.request(channel.clone(), payload.clone(), time);
+        let mut unblocked = Box::pin(interrupt(None, wake_rx));
         let reply = loop {
             tokio::select! {
                 biased;
-                reply = &mut asking => break reply.map(Reply::Bulk).map_err(|e| text(&e)),
-                how = &mut unblocked => break match how {
+                reply = &mut request => break reply.map(Reply::Bulk).map_err(|e| request_error_text(&e)),
+                reason = &mut unblocked => break match reason {
                     Interrupt::Timeout => Ok(Reply::Nil),
                     Interrupt::Error => {
                         Err("UNBLOCKED client unblocked via CLIENT UNBLOCK".to_owned())
                     }
                 },
                 // The end of the connection drops the request.
-                pumped = self.pump(true) => pumped?,
+                result = self.pump(true) => result?,
             }
         };
-        self.connection.card.end_wait();
+        self.connection.handle.end_wait();
         self.write_outcome(reply, is_silent).await;
         Ok(())
     }
@@ -186,7 +194,7 @@ impl Driver {
     }
 
     /// Waits until a command may run: CLIENT PAUSE holds it up. Those before it are done first.
-    pub(super) async fn await_pause(&mut self, route: Route) -> Result<(), End> {
+    pub(super) async fn await_pause(&mut self, route: Route) -> Result<(), CloseReason> {
         let writes = match route {
             Route::Keyspace(spec) => spec.has("write") || matches!(spec.name, "eval" | "evalsha"),
             Route::Port(row) => match row.name {
@@ -197,16 +205,16 @@ impl Driver {
             },
         };
         let shared = Arc::clone(&self.connection.shared);
-        while shared.pause.holds(writes).is_some() {
+        while shared.pause.deadline(writes).is_some() {
             self.flush().await?;
-            let mut seen = shared.pause.look();
-            let Some(until) = shared.pause.holds(writes) else { break };
+            let mut changes = shared.pause.subscribe();
+            let Some(until) = shared.pause.deadline(writes) else { break };
             tokio::select! {
                 biased;
                 // The sender lives as long as the port.
-                _changed = seen.changed() => {}
+                _changed = changes.changed() => {}
                 () = sleep_until(until) => {}
-                pumped = self.pump(true) => pumped?,
+                result = self.pump(true) => result?,
             }
         }
         Ok(())
@@ -214,7 +222,7 @@ impl Driver {
 }
 
 /// The text of the error reply to a request that has no reply.
-fn text(error: &RequestError) -> String {
+fn request_error_text(error: &RequestError) -> String {
     let code = match error {
         RequestError::NoResponders => "NORESPONDERS",
         RequestError::Gone { .. } => "GONE",
@@ -233,7 +241,7 @@ fn text(error: &RequestError) -> String {
 
 pub(super) async fn interrupt(
     timeout: Option<Duration>,
-    woken: oneshot::Receiver<Interrupt>,
+    wake_rx: oneshot::Receiver<Interrupt>,
 ) -> Interrupt {
     let time_is_up = async {
         match timeout {
@@ -243,21 +251,21 @@ pub(super) async fn interrupt(
     };
     tokio::select! {
         () = time_is_up => Interrupt::Timeout,
-        Ok(how) = woken => how,
+        Ok(reason) = wake_rx => reason,
         else => std::future::pending().await,
     }
 }
 
 /// Also interrupts when a bridge wants its pass back, and notes that.
 pub(super) fn or_recalled(
-    asked: impl Future<Output = Interrupt> + Send + 'static,
-    pass: Option<&Pass>,
+    unblock: impl Future<Output = Interrupt> + Send + 'static,
+    permit: Option<&RoutePermit>,
     is_recalled: Arc<AtomicBool>,
 ) -> BoxFuture<'static, Interrupt> {
-    let Some(recalled) = pass.map(Pass::recalled) else { return Box::pin(asked) };
+    let Some(recalled) = permit.map(RoutePermit::recalled) else { return Box::pin(unblock) };
     Box::pin(async move {
         tokio::select! {
-            how = asked => how,
+            reason = unblock => reason,
             () = recalled => {
                 is_recalled.store(true, Ordering::Relaxed);
                 Interrupt::Error

@@ -7,8 +7,8 @@
 use bytes::Bytes;
 
 use super::connection::Connection;
-use super::drive::{Driver, End};
-use crate::bridge::{Pass, Proxy, Verbatim};
+use super::driver::{CloseReason, Driver};
+use crate::bridge::{Proxy, RawCommand, RoutePermit};
 
 /// The port's own commands that Redis should answer instead.
 const FORWARDED: [&str; 5] =
@@ -16,22 +16,22 @@ const FORWARDED: [&str; 5] =
 
 impl Connection {
     /// Keeps the words of a command, if they may have to go to Redis.
-    pub(super) fn verbatim(&self, words: &[Bytes]) -> Option<Verbatim> {
-        self.proxy.as_ref().map(|_| Verbatim { database: self.database, words: words.to_vec() })
+    pub(super) fn verbatim(&self, words: &[Bytes]) -> Option<RawCommand> {
+        self.proxy.as_ref().map(|_| RawCommand { database: self.database, words: words.to_vec() })
     }
 
     /// Waits until commands may run. None without a bridge.
-    pub(super) async fn pass(&mut self) -> Option<Pass> {
-        let pass = Box::pin(self.proxy.as_mut()?.pass(self.version)).await;
-        if let Some(tracking) = self.tracking.as_mut().filter(|_| pass.is_redis()) {
-            tracking.distrust();
+    pub(super) async fn permit(&mut self) -> Option<RoutePermit> {
+        let permit = Box::pin(self.proxy.as_mut()?.acquire(self.version)).await;
+        if let Some(tracking) = self.tracking.as_mut().filter(|_| permit.is_redis()) {
+            tracking.invalidate_all();
         }
-        Some(pass)
+        Some(permit)
     }
 
     /// The way to Redis, if commands go there.
-    pub(super) fn redis(&mut self, pass: Option<&Pass>) -> Option<&mut Proxy> {
-        self.proxy.as_deref_mut().filter(|_| pass.is_some_and(Pass::is_redis))
+    pub(super) fn redis(&mut self, permit: Option<&RoutePermit>) -> Option<&mut Proxy> {
+        self.proxy.as_deref_mut().filter(|_| permit.is_some_and(RoutePermit::is_redis))
     }
 }
 
@@ -42,16 +42,16 @@ impl Driver {
         name: &str,
         words: &[Bytes],
         is_silent: bool,
-    ) -> Result<bool, End> {
+    ) -> Result<bool, CloseReason> {
         if !FORWARDED.contains(&name) {
             return Ok(false);
         }
         self.flush().await?;
         let connection = &mut self.connection;
-        let (command, pass) = (connection.verbatim(words), connection.pass().await);
-        let Some(redis) = connection.redis(pass.as_ref()) else { return Ok(false) };
+        let (command, permit) = (connection.verbatim(words), connection.permit().await);
+        let Some(redis) = connection.redis(permit.as_ref()) else { return Ok(false) };
         let reply = redis.execute(command.as_slice()).await.pop();
-        drop(pass);
+        drop(permit);
         connection.out.add_bytes(reply.filter(|_| !is_silent).unwrap_or_default());
         self.drain().await.map(|()| true)
     }

@@ -1,7 +1,7 @@
 //! The state of one client's connection: its options, queued commands, watches, subscriptions and
 //! reply buffer.
 //!
-//! `drive.rs` handles the socket and the order. Invariant: `out` holds only complete replies and
+//! `driver.rs` handles the socket and the order. Invariant: `out` holds only complete replies and
 //! pushes.
 
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use super::binding::Binder;
-use super::commands::Row;
-use super::listening::Listening;
+use super::commands::PortCommand;
 use super::login::Login;
 use super::monitor::Monitor;
-use super::output::{LARGE, Output};
-use super::registry::Card;
+use super::output::{LARGE_REPLY_BYTES, Output};
+use super::registry::ClientHandle;
 use super::server::Shared;
+use super::subscriptions::Subscriptions;
+use super::time_slice::TimeSlice;
 use super::tracking::Tracking;
 use super::transaction::Transaction;
-use super::turn::TimeSlice;
 use crate::bridge::Proxy;
 use crate::command::{Reply, Watched};
 use crate::consensus::Client;
@@ -29,27 +29,27 @@ use crate::resp::{Encoder, Version};
 
 /// How many bytes may wait for the socket before messages wait in their queue instead. With a message of usual size behind
 /// it, it fits the buffer that an idle connection keeps, so that a busy one does not get a new one for each write.
-const PUSH_SPACE: usize = 48 * 1024;
+const PUSH_BUFFER_MAX: usize = 48 * 1024;
 
 /// The state of one connection.
 pub(super) struct Connection {
     pub(super) shared: Arc<Shared>,
-    pub(super) card: Arc<Card>,
+    pub(super) handle: Arc<ClientHandle>,
     /// Replies and pushes on their way to the client.
     pub(super) out: Output,
     /// What is left of its turn.
-    pub(super) turn: TimeSlice,
+    pub(super) budget: TimeSlice,
     pub(super) version: Version,
     pub(super) database: u8,
     pub(super) is_authenticated: bool,
     pub(super) login: Login,
-    pub(super) silence: Silence,
+    pub(super) reply_mode: ReplyMode,
     /// Whether the connection ends when `out` is written.
     pub(super) is_closing: bool,
     /// Whether the client has asked for CONFIG.
     pub(super) has_read_config: bool,
     /// Which RDB file SYNC gives it.
-    pub(super) wanted: super::commands::Wanted,
+    pub(super) sync_options: super::commands::SyncOptions,
     /// What was queued since MULTI.
     pub(super) transaction: Option<Transaction>,
     pub(super) watched: Vec<Watched>,
@@ -57,7 +57,7 @@ pub(super) struct Connection {
     pub(super) binder: Binder,
     /// Its way to Redis, if the node has a bridge.
     pub(super) proxy: Option<Box<Proxy>>,
-    pub(super) listening: Listening,
+    pub(super) pubsub: Subscriptions,
     /// Where it is shown what clients send, since MONITOR.
     pub(super) monitor: Option<Monitor>,
     /// What it is told of, since CLIENT TRACKING ON.
@@ -69,51 +69,51 @@ pub(super) struct Connection {
     /// Pushes that wait for the end of EXEC's array.
     deferred: BytesMut,
     /// Always empty: kept for its memory.
-    taken: Vec<Delivery>,
+    deliveries: Vec<Delivery>,
 }
 
 /// Whether replies are written, as `CLIENT REPLY` says.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Silence {
+pub(super) enum ReplyMode {
     /// They are.
     #[default]
-    None,
+    On,
     /// The next command's is not.
-    Next,
+    SkipNext,
     /// None is.
-    All,
+    Off,
 }
 
 impl Connection {
-    pub(super) fn new(shared: Arc<Shared>, card: Arc<Card>, client: Client) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, handle: Arc<ClientHandle>, client: Client) -> Self {
         let binder = Binder::new(shared.patterns.clone(), client);
         let (login, is_authenticated) = Login::new(&shared);
         let output_max = shared.config.output_max.as_u64();
         let proxy = shared.bridge.as_ref().map(|bridge| Box::new(bridge.proxy(output_max)));
         Self {
             shared,
-            card,
+            handle,
             out: Output::default(),
-            turn: TimeSlice::default(),
+            budget: TimeSlice::default(),
             version: Version::Resp2,
             database: 0,
             is_authenticated,
             login,
-            silence: Silence::None,
+            reply_mode: ReplyMode::On,
             is_closing: false,
             has_read_config: false,
-            wanted: super::commands::Wanted::default(),
+            sync_options: super::commands::SyncOptions::default(),
             transaction: None,
             watched: Vec::new(),
             binder,
             proxy,
-            listening: Listening::default(),
+            pubsub: Subscriptions::default(),
             monitor: None,
             tracking: None,
             is_in_exec: false,
             command: "",
             deferred: BytesMut::new(),
-            taken: Vec::new(),
+            deliveries: Vec::new(),
         }
     }
 
@@ -124,10 +124,10 @@ impl Connection {
 
     /// Writes a reply of the node, of `size` bytes. `before` is the size of those that are parts of the same reply; gives their size
     /// with this one. An error stands in the place of one with which they exceed `resp.output_max`.
-    pub(super) async fn answer(&mut self, reply: Reply, size: usize, before: usize) -> usize {
-        let all = before.saturating_add(size);
-        if self.exceeds_limit(all) {
-            self.refuse_reply(all);
+    pub(super) async fn add_reply(&mut self, reply: Reply, size: usize, before: usize) -> usize {
+        let total = before.saturating_add(size);
+        if self.exceeds_limit(total) {
+            self.refuse_reply(total);
             self.discard(reply, size).await;
             return before;
         }
@@ -135,16 +135,16 @@ impl Connection {
             self.shared.stats.count_error(self.command, &error.to_string());
         }
         self.out.add(reply, size, self.version);
-        all
+        total
     }
 
     /// Runs a command of the port. What it writes counts as in [`Connection::answer`]; but EXEC counts by itself, and what a client
     /// listens to it is told in any case.
-    pub(super) async fn run(&mut self, row: &Row, words: &[Bytes], before: usize) -> usize {
-        self.follow_users();
+    pub(super) async fn run(&mut self, row: &PortCommand, words: &[Bytes], before: usize) -> usize {
+        self.refresh_user();
         // `EXEC` must end its transaction in any case, and checks by itself.
         if row.name != "exec"
-            && let Some(text) = self.late_refusal(words, self.is_in_exec)
+            && let Some(text) = self.recheck_acl(words, self.is_in_exec)
         {
             self.error(&text);
             return before;
@@ -154,22 +154,22 @@ impl Connection {
         row.run(self, words).await;
         self.shared.stats.count(row.name, |it| it.add_time(began.elapsed()));
         self.command = outer;
-        let all = before.saturating_add(self.out.len().saturating_sub(start));
-        if !self.exceeds_limit(all) || row.name == "exec" || row.name.ends_with("subscribe") {
-            return all;
+        let total = before.saturating_add(self.out.len().saturating_sub(start));
+        if !self.exceeds_limit(total) || row.name == "exec" || row.name.ends_with("subscribe") {
+            return total;
         }
-        let cut = self.out.cut(mark);
-        self.refuse_reply(all);
-        cut.discard(&mut self.turn).await;
+        let excess = self.out.split_off(mark);
+        self.refuse_reply(total);
+        excess.discard(&mut self.budget).await;
         before
     }
 
     /// Drops a reply that the client does not get.
     pub(super) async fn discard(&mut self, reply: Reply, size: usize) {
-        if size >= LARGE {
+        if size >= LARGE_REPLY_BYTES {
             let mut out = Output::default();
             out.add(reply, size, self.version);
-            out.discard(&mut self.turn).await;
+            out.discard(&mut self.budget).await;
         }
     }
 
@@ -203,18 +203,18 @@ impl Connection {
 
     /// Tells whether only the few commands of a RESP2 subscriber are allowed.
     pub(super) fn is_subscriber_only(&self) -> bool {
-        self.version == Version::Resp2 && self.listening.is_any()
+        self.version == Version::Resp2 && self.pubsub.is_active()
     }
 
     /// Gives whether the command that comes now stays without a reply.
     pub(super) fn begin_command(&mut self) -> bool {
-        match self.silence {
-            Silence::None => false,
-            Silence::Next => {
-                self.silence = Silence::None;
+        match self.reply_mode {
+            ReplyMode::On => false,
+            ReplyMode::SkipNext => {
+                self.reply_mode = ReplyMode::On;
                 true
             }
-            Silence::All => true,
+            ReplyMode::Off => true,
         }
     }
 
@@ -225,7 +225,7 @@ impl Connection {
         } else {
             self.out.encoder(self.version)
         };
-        self.listening.write(delivery, &mut to);
+        self.pubsub.write(delivery, &mut to);
     }
 
     /// Lets the pushes out that waited for the end of EXEC's array.
@@ -248,61 +248,61 @@ impl Connection {
     /// Tells whether messages may be written: while much waits for the socket they stay in their queue, whose limits and
     /// policies are for them.
     pub(super) fn may_push(&self) -> bool {
-        self.out.len() < PUSH_SPACE
+        self.out.len() < PUSH_BUFFER_MAX
     }
 
     /// Writes the messages that are here, as far as there is space.
-    pub(super) fn push_waiting(&mut self) -> Result<(), ListenError> {
-        self.follow_users();
+    pub(super) fn push_pending(&mut self) -> Result<(), ListenError> {
+        self.refresh_user();
         if self.login.is_revoked {
             return Ok(());
         }
-        let mut taken = std::mem::take(&mut self.taken);
-        while let Some(subscriber) = &self.listening.subscriber
+        let mut deliveries = std::mem::take(&mut self.deliveries);
+        while let Some(subscriber) = &self.pubsub.subscriber
             && self.may_push()
         {
-            let space = PUSH_SPACE.saturating_sub(self.out.len());
-            if subscriber.try_receive_many(&mut taken, space as u64)? == 0 {
+            let space = PUSH_BUFFER_MAX.saturating_sub(self.out.len());
+            if subscriber.try_receive_many(&mut deliveries, space as u64)? == 0 {
                 break;
             }
-            if self.out.is_empty() && taken.len() > 1 {
-                self.out.reserve(PUSH_SPACE);
+            if self.out.is_empty() && deliveries.len() > 1 {
+                self.out.reserve(PUSH_BUFFER_MAX);
             }
-            taken.drain(..).for_each(|delivery| self.push(&delivery));
+            deliveries.drain(..).for_each(|delivery| self.push(&delivery));
         }
-        self.taken = taken;
+        self.deliveries = deliveries;
         Ok(())
     }
 
     /// Writes all messages that are here, which are no more than the queue's limit, and none that comes meanwhile. None
     /// waits for the node's state.
     pub(super) async fn push_all(&mut self) -> Result<(), ListenError> {
-        let Some(subscriber) = &self.listening.subscriber else { return Ok(()) };
+        let Some(subscriber) = &self.pubsub.subscriber else { return Ok(()) };
         subscriber.set_causal(false);
-        let mut left = self.listening.report().queued;
+        let mut left = self.pubsub.report().queued;
         while left > 0
-            && let Some(subscriber) = &self.listening.subscriber
+            && let Some(subscriber) = &self.pubsub.subscriber
             && let Some(delivery) = subscriber.try_receive()?
         {
             left = left.saturating_sub(u64::from(matches!(delivery, Delivery::Message(_))));
             self.push(&delivery);
-            self.turn.spend(1).await;
+            self.budget.spend(1).await;
         }
-        self.listening.choose(self.listening.choices);
+        self.pubsub.set_options(self.pubsub.options);
         Ok(())
     }
 
     /// Ends all subscriptions one by one: to drop the subscriber with very many would hold up every other client.
-    pub(super) async fn unlisten(&mut self) {
-        let Some(subscriber) = &self.listening.subscriber else { return };
+    pub(super) async fn unsubscribe_all(&mut self) {
+        let Some(subscriber) = &self.pubsub.subscriber else { return };
         for kind in [Kind::Channel, Kind::Pattern, Kind::Sharded] {
             let names = subscriber.subscriptions(kind);
             for name in &names {
                 // The client hears nothing of it.
                 let _was_subscribed = subscriber.unsubscribe(kind, name);
-                self.turn.spend(1).await;
+                self.budget.spend(1).await;
             }
-            self.turn.discard(names).await;
+            self.budget.discard(names).await;
         }
     }
 
@@ -311,31 +311,31 @@ impl Connection {
         self.version = Version::Resp2;
         self.database = 0;
         (self.login, self.is_authenticated) = Login::new(&self.shared);
-        self.card.change(|facts| facts.user = self.login.name.clone());
-        self.silence = Silence::None;
+        self.handle.update(|info| info.user = self.login.name.clone());
+        self.reply_mode = ReplyMode::On;
         self.has_read_config = false;
         self.transaction = None;
         self.watched.clear();
-        self.binder.chosen = None;
-        self.listening = Listening::default();
+        self.binder.bind_to = None;
+        self.pubsub = Subscriptions::default();
         self.monitor = None;
         self.tracking = None;
-        self.card.change(|facts| facts.name.clear());
+        self.handle.update(|info| info.name.clear());
     }
 
     /// Shows the others what this connection is now.
-    pub(super) fn show(&self) {
+    pub(super) fn update_info(&self) {
         let queued = self.transaction.as_ref().map(Transaction::len);
-        let (channels, patterns) = (self.listening.channels, self.listening.patterns);
-        self.card.change(|facts| {
-            facts.database = self.database;
-            facts.version = self.version;
-            facts.channels = channels;
-            facts.patterns = patterns;
-            facts.sharded = self.listening.sharded;
-            facts.meter = self.listening.subscriber.as_ref().map(Subscriber::meter);
-            facts.queued = queued;
-            facts.redirect = self.tracking.as_ref().map(|it| it.options.redirect.unwrap_or(0));
+        let (channels, patterns) = (self.pubsub.channels, self.pubsub.patterns);
+        self.handle.update(|info| {
+            info.database = self.database;
+            info.version = self.version;
+            info.channels = channels;
+            info.patterns = patterns;
+            info.sharded = self.pubsub.sharded;
+            info.meter = self.pubsub.subscriber.as_ref().map(Subscriber::meter);
+            info.queued = queued;
+            info.redirect = self.tracking.as_ref().map(|it| it.options.redirect.unwrap_or(0));
         });
     }
 }

@@ -9,13 +9,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::connection::Connection;
-use crate::command::users::{Denial, shown};
+use crate::command::users::{Denial, printable};
 use crate::command::{Error, Reply};
 use crate::time::Timestamp;
 
 const ENTRIES_MAX: usize = 128;
 /// A refusal like an earlier one is counted with it, if it comes within this time.
-const TOGETHER: Duration = Duration::from_secs(60);
+const MERGE_WINDOW: Duration = Duration::from_secs(60);
 
 /// Where a request stood.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Context {
 
 /// What was refused to whom.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refused {
+pub(super) struct DenialKey {
     pub(super) reason: &'static str,
     pub(super) context: Context,
     pub(super) object: String,
@@ -49,7 +49,7 @@ pub(super) struct Refused {
 pub(super) struct Entry {
     pub(super) id: u64,
     pub(super) count: u64,
-    pub(super) refused: Refused,
+    pub(super) key: DenialKey,
     /// The last client, as CLIENT INFO shows it.
     pub(super) client: String,
     pub(super) first: Timestamp,
@@ -61,13 +61,13 @@ pub(super) struct Entry {
 pub(super) struct Denials(Mutex<(VecDeque<Entry>, u64)>);
 
 impl Denials {
-    fn note(&self, at: Timestamp, refused: Refused, client: String) {
+    fn record(&self, at: Timestamp, key: DenialKey, client: String) {
         let (entries, next) = &mut *self.0.lock();
-        let is_alike = |it: &Entry| it.refused == refused && at <= it.last.saturating_add(TOGETHER);
-        let alike = entries.iter().position(is_alike).and_then(|place| entries.remove(place));
-        let (id, count, first) = alike.map_or((*next, 0, at), |it| (it.id, it.count, it.first));
+        let is_same = |it: &Entry| it.key == key && at <= it.last.saturating_add(MERGE_WINDOW);
+        let existing = entries.iter().position(is_same).and_then(|index| entries.remove(index));
+        let (id, count, first) = existing.map_or((*next, 0, at), |it| (it.id, it.count, it.first));
         *next += u64::from(count == 0);
-        entries.push_front(Entry { id, count: count + 1, refused, client, first, last: at });
+        entries.push_front(Entry { id, count: count + 1, key, client, first, last: at });
         entries.truncate(ENTRIES_MAX);
     }
 
@@ -89,29 +89,29 @@ impl Connection {
         }
     }
 
-    pub(super) fn note_denial(
+    pub(super) fn record_denial(
         &self,
         reason: &'static str,
         context: Context,
         object: &[u8],
         user: &[u8],
     ) {
-        let refused = Refused { reason, context, object: shown(object), user: shown(user) };
-        self.shared.denials.note(self.shared.clock.now(), refused, self.card.line());
+        let key = DenialKey { reason, context, object: printable(object), user: printable(user) };
+        self.shared.denials.record(self.shared.clock.now(), key, self.handle.info_line());
     }
 
-    pub(super) fn note(&self, denial: &Denial, context: Context) {
+    pub(super) fn log_denial(&self, denial: &Denial, context: Context) {
         let (reason, object): (_, &[u8]) = match denial {
             Denial::Command(name) => ("command", name.as_bytes()),
             Denial::Key(key) => ("key", key),
             Denial::Channel(channel) => ("channel", channel),
             Denial::Sort(_) => return,
         };
-        self.note_denial(reason, context, object, &self.login.name);
+        self.record_denial(reason, context, object, &self.login.name);
     }
 
     /// Notes a refusal that has ended a script. The script ran on the leader, so this node knows only the error's text.
-    pub(super) fn note_script_denial(&self, reply: &Reply) {
+    pub(super) fn log_script_denial(&self, reply: &Reply) {
         let Reply::Error(Error::Text(text)) = reply else { return };
         let Some(text) = text.strip_prefix("ERR ACL failure in script: ") else { return };
         let (reason, object) = match text.split_once(" to run the '") {
@@ -119,6 +119,6 @@ impl Connection {
             None if text.contains("access a key") => ("key", ""),
             None => ("channel", ""),
         };
-        self.note_denial(reason, Context::Script, object.as_bytes(), &self.login.name);
+        self.record_denial(reason, Context::Script, object.as_bytes(), &self.login.name);
     }
 }

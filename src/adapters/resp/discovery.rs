@@ -23,12 +23,12 @@ use crate::ids::NodeId;
 use crate::node::{Node, RedisEndpoint};
 
 /// The name that clients give their master unless the user has chosen another.
-const MASTER: &[u8] = b"mymaster";
+const DEFAULT_MASTER_NAME: &[u8] = b"mymaster";
 /// How many names of masters are remembered, and how long one may be.
 const NAMES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
 /// How long a port may take to answer.
-const ANSWER_MAX: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// What discovery asks of a node: see the methods of [`Node`].
 #[async_trait]
@@ -37,7 +37,7 @@ pub(super) trait Discovery: Sync {
     fn cluster_ip(&self) -> IpAddr;
 
     /// After how long a node that is silent is taken for dead.
-    fn silence_max(&self) -> Duration;
+    fn session_timeout(&self) -> Duration;
 
     async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>);
 
@@ -61,7 +61,7 @@ impl Discovery for Node {
         self.address().ip()
     }
 
-    fn silence_max(&self) -> Duration {
+    fn session_timeout(&self) -> Duration {
         self.settings().duration(crate::command::settings::Setting::SessionTimeout)
     }
 
@@ -91,15 +91,15 @@ impl Discovery for Node {
 }
 
 /// The names by which clients of this node have asked for a master.
-pub(super) struct Masters(Mutex<BTreeSet<Bytes>>);
+pub(super) struct MasterNames(Mutex<BTreeSet<Bytes>>);
 
-impl Default for Masters {
+impl Default for MasterNames {
     fn default() -> Self {
-        Self(Mutex::new(BTreeSet::from([Bytes::from_static(MASTER)])))
+        Self(Mutex::new(BTreeSet::from([Bytes::from_static(DEFAULT_MASTER_NAME)])))
     }
 }
 
-impl Masters {
+impl MasterNames {
     /// Tells whether there is a master of that name: any is one, unless the configuration names one.
     pub(super) fn is_known(&self, config: &Config, name: &Bytes) -> bool {
         if let Some(only) = &config.master_name {
@@ -124,20 +124,20 @@ impl Masters {
 
 /// The last look at which ports answer.
 #[derive(Default)]
-pub(super) struct Look {
-    looked: tokio::sync::Mutex<Option<Looked>>,
+pub(super) struct ProbeCache {
+    round: tokio::sync::Mutex<Option<ProbeRound>>,
     /// The ports that answered then, or those that serve if they have changed since.
     last: Mutex<Vec<RedisEndpoint>>,
 }
 
-impl Look {
+impl ProbeCache {
     /// The ports that serve, as far as that is known without waiting.
     pub(super) fn last(&self) -> Vec<RedisEndpoint> {
         self.last.lock().clone()
     }
 }
 
-struct Looked {
+struct ProbeRound {
     began: Instant,
     tried: Vec<RedisEndpoint>,
     answered: Vec<RedisEndpoint>,
@@ -146,30 +146,31 @@ struct Looked {
 /// The ports of the nodes that serve and answer, the one that SENTINEL names first. A death may be known a while later than a client
 /// sees it, so each other port is tried. One look serves all who asked before it began: node-redis 5 waits for ever for a master that was
 /// named and is dead.
-pub(super) async fn serving(shared: &Shared) -> Vec<RedisEndpoint> {
-    serving_within(shared, Duration::ZERO).await
+pub(super) async fn live_endpoints(shared: &Shared) -> Vec<RedisEndpoint> {
+    cached_endpoints(shared, Duration::ZERO).await
 }
 
 /// The same, but a look that began up to `age_max` ago serves too.
-pub(super) async fn serving_within(shared: &Shared, age_max: Duration) -> Vec<RedisEndpoint> {
-    let asked = Instant::now();
+pub(super) async fn cached_endpoints(shared: &Shared, age_max: Duration) -> Vec<RedisEndpoint> {
+    let requested_at = Instant::now();
     let endpoints = shared.backend.all_redis_endpoints().await;
-    let mut last = shared.look.looked.lock().await;
-    if let Some(look) = &*last
-        && asked.saturating_duration_since(look.began) <= age_max
-        && look.tried == endpoints
+    let mut last = shared.probes.round.lock().await;
+    if let Some(round) = &*last
+        && requested_at.saturating_duration_since(round.began) <= age_max
+        && round.tried == endpoints
     {
-        return look.answered.clone();
+        return round.answered.clone();
     }
     let began = Instant::now();
-    let tries =
-        endpoints.iter().map(async |endpoint| endpoint.is_own || answers(endpoint.address).await);
-    let mut answers = join_all(tries).await.into_iter();
+    let probes = endpoints
+        .iter()
+        .map(async |endpoint| endpoint.is_own || is_reachable(endpoint.address).await);
+    let mut answers = join_all(probes).await.into_iter();
     let tried = endpoints.clone();
     let answered: Vec<RedisEndpoint> =
         endpoints.into_iter().filter(|_| answers.next().unwrap_or_default()).collect();
-    shared.look.last.lock().clone_from(&answered);
-    *last = Some(Looked { began, tried, answered: answered.clone() });
+    shared.probes.last.lock().clone_from(&answered);
+    *last = Some(ProbeRound { began, tried, answered: answered.clone() });
     answered
 }
 
@@ -183,14 +184,14 @@ pub(super) fn host(shared: &Shared, endpoint: &RedisEndpoint) -> String {
     host_name(shared, endpoint).unwrap_or_else(|| endpoint.address.ip().to_string())
 }
 
-async fn answers(address: SocketAddr) -> bool {
-    matches!(timeout(ANSWER_MAX, TcpStream::connect(address)).await, Ok(Ok(_)))
+async fn is_reachable(address: SocketAddr) -> bool {
+    matches!(timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
 /// Tells the other nodes where this port is, and the listeners of this node when the master changes. Runs until it is dropped.
 pub(super) async fn run(shared: Arc<Shared>) {
     let backend = &shared.backend;
-    let address = advertised(&shared.config, shared.address, backend.cluster_ip());
+    let address = advertised_address(&shared.config, shared.address, backend.cluster_ip());
     let access = &shared.access;
     backend.advertise_redis_access(access.advertise_host.as_deref(), access.tls.is_some()).await;
     backend.advertise_redis_endpoint(Some(address)).await;
@@ -198,13 +199,13 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut master: Option<String> = None;
     loop {
         endpoints = backend.redis_endpoints_other_than(&endpoints).await;
-        shared.look.last.lock().clone_from(&endpoints);
+        shared.probes.last.lock().clone_from(&endpoints);
         let Some(first) = endpoints.first() else { continue };
         let first = format!("{} {}", host(&shared, first), first.address.port());
         if let Some(before) = master.replace(first.clone())
             && before != first
         {
-            tell_switch(&shared, &before, &first);
+            announce_switch(&shared, &before, &first);
         }
     }
 }
@@ -213,22 +214,22 @@ pub(super) async fn run(shared: Arc<Shared>) {
 /// +switch-master  name old-ip old-port new-ip new-port
 /// ```
 /// Source: <https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/>, "Pub/Sub messages".
-fn tell_switch(shared: &Shared, before: &str, now: &str) {
-    let places = format!(" {before} {now}");
+fn announce_switch(shared: &Shared, before: &str, now: &str) {
+    let addresses = format!(" {before} {now}");
     for name in shared.masters.names(&shared.config) {
-        let message = [&name[..], places.as_bytes()].concat();
+        let message = [&name[..], addresses.as_bytes()].concat();
         shared.backend.announce(b"+switch-master", Bytes::from(message));
     }
 }
 
 /// The address that clients of other nodes are told: the configured one, or that of the listener. A listener that is open on all
 /// addresses is reached by the one that the cluster uses.
-fn advertised(config: &Config, open: SocketAddr, cluster: IpAddr) -> SocketAddr {
+fn advertised_address(config: &Config, bound: SocketAddr, cluster: IpAddr) -> SocketAddr {
     match config.advertise {
-        Some(address) if address.port() == 0 => SocketAddr::new(address.ip(), open.port()),
+        Some(address) if address.port() == 0 => SocketAddr::new(address.ip(), bound.port()),
         Some(address) => address,
-        None if open.ip().is_unspecified() => SocketAddr::new(cluster, open.port()),
-        None => open,
+        None if bound.ip().is_unspecified() => SocketAddr::new(cluster, bound.port()),
+        None => bound,
     }
 }
 
@@ -237,8 +238,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_that_is_told_is_one_that_others_can_use() {
-        for (advertise, open, expected) in [
+    fn advertised_address_is_routable() {
+        for (advertise, bound, expected) in [
             (None, "127.0.0.1:6379", "127.0.0.1:6379"),
             (None, "10.0.0.5:6379", "10.0.0.5:6379"),
             (None, "0.0.0.0:6380", "10.0.0.1:6380"),
@@ -248,14 +249,15 @@ mod tests {
         ] {
             let advertise = advertise.map(|address| address.parse().unwrap());
             let config = Config { advertise, ..Config::default() };
-            let told = advertised(&config, open.parse().unwrap(), "10.0.0.1".parse().unwrap());
-            assert_eq!(told.to_string(), expected);
+            let actual =
+                advertised_address(&config, bound.parse().unwrap(), "10.0.0.1".parse().unwrap());
+            assert_eq!(actual.to_string(), expected);
         }
     }
 
     #[test]
     fn names_of_masters_are_remembered_up_to_a_limit() {
-        let (masters, any) = (Masters::default(), Config::default());
+        let (masters, any) = (MasterNames::default(), Config::default());
         for number in 0..NAMES_MAX * 2 {
             assert!(masters.is_known(&any, &Bytes::from(number.to_string())));
         }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
-use super::registry::Card;
+use super::registry::ClientHandle;
 use super::socket::Socket;
-use crate::transport::port_tls::{Greeted, TlsServer, dismiss};
+use crate::transport::port_tls::{MaybeTlsStream, TlsServer, send_and_close};
 
 /// How many clients beyond `resp.clients_max` get a handshake at once, to be told so. Further ones see only the end.
 const REFUSALS_MAX: usize = 16;
@@ -27,21 +27,22 @@ impl Handshakes {
     }
 
     /// Gives the socket behind the handshake, or logs why there is none.
-    pub(super) async fn secure(&self, stream: TcpStream, card: &Card) -> Option<Socket> {
-        let greeted = tokio::select! {
+    pub(super) async fn accept(&self, stream: TcpStream, handle: &ClientHandle) -> Option<Socket> {
+        let result = tokio::select! {
             biased;
-            () = card.killed() => return None,
-            greeted = self.server.greet(stream) => greeted,
+            () = handle.killed() => return None,
+            result = self.server.accept(stream) => result,
         };
-        let client = &card.address;
-        match greeted {
-            Ok(Greeted::Secure(secure)) => {
-                let (stream, records) = secure.records();
+        let client = &handle.address;
+        match result {
+            Ok(MaybeTlsStream::Secure(secure)) => {
+                let (stream, records) = secure.into_parts();
                 return Some(Socket::Tls(stream, records));
             }
-            Ok(Greeted::Plain(stream)) => {
+            Ok(MaybeTlsStream::Plain(stream)) => {
                 tracing::info!(%client, "resp: no TLS handshake: the client does not use TLS");
-                dismiss(stream, b"-ERR this port needs TLS; connect with rediss://\r\n").await;
+                send_and_close(stream, b"-ERR this port needs TLS; connect with rediss://\r\n")
+                    .await;
             }
             // Health checks and other nodes only look whether the port is open.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {}
@@ -56,13 +57,13 @@ impl Handshakes {
         stream: TcpStream,
         refusal: &'static [u8],
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let place = Arc::clone(&self.refusals).try_acquire_owned().ok()?;
+        let permit = Arc::clone(&self.refusals).try_acquire_owned().ok()?;
         let server = Arc::clone(&self.server);
         Some(async move {
-            if let Ok(Greeted::Secure(secure)) = server.greet(stream).await {
-                dismiss(secure.stream(), refusal).await;
+            if let Ok(MaybeTlsStream::Secure(secure)) = server.accept(stream).await {
+                send_and_close(secure.into_stream(), refusal).await;
             }
-            drop(place);
+            drop(permit);
         })
     }
 }

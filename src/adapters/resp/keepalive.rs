@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_kernel_is_told_the_times_of_redis() {
+    async fn socket_options_match_redis() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let socket = SockRef::from(&client);
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_whole_seconds_that_the_kernel_takes() {
+    fn time_is_rounded_up_and_capped() {
         let seconds =
             |tcp_keepalive| Config { tcp_keepalive, ..Config::default() }.keepalive_seconds();
         assert_eq!(Config::default().keepalive_seconds(), 300);

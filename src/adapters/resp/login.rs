@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::connection::Connection;
 use super::denials::Context;
-use super::drive::{Driver, End};
+use super::driver::{CloseReason, Driver};
 use super::server::Shared;
 use crate::command::table::{self, Spec};
 use crate::command::users::{Caller, DEFAULT, Denial, PasswordHash, User};
@@ -23,7 +23,7 @@ use crate::pubsub::Kind;
 pub(super) const NO_AUTH: &str = "NOAUTH Authentication required.";
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NEEDS_NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?";
-const NOT_CURRENT: &str =
+const STALE_USERS: &str =
     "TRYAGAIN this node is not in contact with its cluster, so it cannot check the user's rights";
 
 /// Who a connection is.
@@ -34,17 +34,17 @@ pub(super) struct Login {
     pub(super) name: Bytes,
     user: Arc<User>,
     /// What the client has shown, until the cluster has confirmed the user as this node knew it.
-    unconfirmed: Option<Proof>,
+    unconfirmed: Option<Credential>,
     /// Whether it is the process's own client at its private port, to which users do not apply.
-    is_own: bool,
+    is_internal: bool,
     /// Whether the connection must end.
     pub(super) is_revoked: bool,
     /// The blocking command in which it waits.
-    pub(super) waiting: Option<Vec<Bytes>>,
+    pub(super) blocked_command: Option<Vec<Bytes>>,
 }
 
 #[derive(Clone, Copy)]
-struct Proof(Option<PasswordHash>);
+struct Credential(Option<PasswordHash>);
 
 impl Login {
     /// The login of a new connection, and whether that needs no password.
@@ -58,10 +58,10 @@ impl Login {
             is_current: known.is_current,
             name: DEFAULT,
             user,
-            unconfirmed: Some(Proof(None)),
-            is_own: false,
+            unconfirmed: Some(Credential(None)),
+            is_internal: false,
             is_revoked: false,
-            waiting: None,
+            blocked_command: None,
         };
         (login, is_open)
     }
@@ -73,7 +73,7 @@ impl Login {
 
     /// For whom its requests are checked.
     pub(super) fn caller(&self) -> Option<Caller> {
-        (!self.is_own).then(|| Caller::new(&self.name, &self.user))
+        (!self.is_internal).then(|| Caller::new(&self.name, &self.user))
     }
 
     /// The version of the user by which requests are checked now.
@@ -101,7 +101,7 @@ impl Shared {
 
 /// Tells whether a command concerns only the connection or the node's health, so that a node may answer it by a copy of the users that
 /// is not current.
-fn is_harmless(spec: &Spec) -> bool {
+fn allows_stale_users(spec: &Spec) -> bool {
     match spec.group {
         "connection" | "sentinel" => !spec.has("admin") && spec.name != "client|tracking",
         "transactions" => spec.name != "watch",
@@ -121,26 +121,26 @@ impl Connection {
     /// With the text for the client.
     pub(super) async fn log_in(&mut self, name: &[u8], password: &[u8]) -> Result<(), String> {
         let (password, port) = (Some(PasswordHash::of(password)), self.shared.port_password(name));
-        let is_own = self.shared.is_private && password == port;
+        let is_internal = self.shared.is_private && password == port;
         let known = self.login.changes.borrow().clone();
         let is_local = !known.users.are_in_use() && (known.is_current || password == port);
-        if !is_own && !is_local {
+        if !is_internal && !is_local {
             self.shared.backend.confirm_users().await.map_err(|error| error.to_string())?;
         }
-        self.follow_users();
-        let user = match is_own {
+        self.refresh_user();
+        let user = match is_internal {
             true => Some(Arc::new(User::unrestricted())),
             false => self.login.users().get(name).cloned(),
         };
         let Some(user) = user.filter(|user| user.accepts(password, port)) else {
-            self.note_denial("auth", self.context(), b"AUTH", name);
+            self.record_denial("auth", self.context(), b"AUTH", name);
             return Err(WRONG_PASSWORD.to_owned());
         };
         let (name, login) = (Bytes::copy_from_slice(name), &mut self.login);
-        self.card.change(|facts| facts.user = name.clone());
-        (login.name, login.user, login.is_own) = (name, user, is_own);
-        login.unconfirmed = is_local.then_some(Proof(password));
-        login.is_current |= is_own;
+        self.handle.update(|info| info.user = name.clone());
+        (login.name, login.user, login.is_internal) = (name, user, is_internal);
+        login.unconfirmed = is_local.then_some(Credential(password));
+        login.is_current |= is_internal;
         self.is_authenticated = true;
         Ok(())
     }
@@ -157,50 +157,50 @@ impl Connection {
     }
 
     /// Takes over a change of the user, and ends what the user may no longer do.
-    pub(super) fn follow_users(&mut self) {
+    pub(super) fn refresh_user(&mut self) {
         if self.login.changes.has_changed().unwrap_or(false) {
             let known = self.login.changes.borrow_and_update().clone();
-            if !self.login.is_own {
-                self.follow(&known);
+            if !self.login.is_internal {
+                self.apply_users(&known);
             }
         }
     }
 
-    fn follow(&mut self, known: &KnownUsers) {
+    fn apply_users(&mut self, known: &KnownUsers) {
         let login = &mut self.login;
         login.is_current = known.is_current;
         let user = known.users.get(&login.name).filter(|user| user.id == login.user.id);
         login.is_revoked |= user.is_none();
         login.user = user.cloned().unwrap_or_default();
-        if let Some(Proof(password)) = login.unconfirmed {
+        if let Some(Credential(password)) = login.unconfirmed {
             let port = self.shared.port_password(&login.name);
             self.is_authenticated = login.user.accepts(password, port);
         }
-        if self.listening.is_any() || self.monitor.is_some() {
-            let may_go_on = known.is_current && self.is_authenticated && self.may_listen();
-            self.login.is_revoked |= !may_go_on;
+        if self.pubsub.is_active() || self.monitor.is_some() {
+            let may_continue = known.is_current && self.is_authenticated && self.may_listen();
+            self.login.is_revoked |= !may_continue;
         }
         self.login.is_revoked |= self.tracking.is_some() && !self.is_authenticated;
         self.is_closing |= self.login.is_revoked;
-        if self.login.waiting.as_ref().is_some_and(|words| !self.may(words)) {
-            self.card.unblock(Interrupt::Error);
+        if self.login.blocked_command.as_ref().is_some_and(|words| !self.may_run(words)) {
+            self.handle.unblock(Interrupt::Error);
         }
     }
 
     fn may_listen(&self) -> bool {
         let may_keep = |kind: Kind| {
-            let names = self.listening.subscriber.iter().flat_map(|it| it.subscriptions(kind));
-            let mut lost =
+            let names = self.pubsub.subscriber.iter().flat_map(|it| it.subscriptions(kind));
+            let mut denied =
                 names.filter(|it| !self.login.user.may_listen(it, kind == Kind::Pattern));
-            lost.next().is_none()
+            denied.next().is_none()
         };
         self.login.is_unrestricted()
-            || ((self.monitor.is_none() || self.may(&[Bytes::from_static(b"monitor")]))
+            || ((self.monitor.is_none() || self.may_run(&[Bytes::from_static(b"monitor")]))
                 && [Kind::Channel, Kind::Pattern, Kind::Sharded].into_iter().all(may_keep))
     }
 
     /// Tells whether the user may run a request now.
-    pub(super) fn may(&self, words: &[Bytes]) -> bool {
+    pub(super) fn may_run(&self, words: &[Bytes]) -> bool {
         self.is_authenticated && self.denial(words).is_none()
     }
 
@@ -212,33 +212,33 @@ impl Connection {
     }
 
     /// The error for a request that has just come and that the user may not run.
-    pub(super) fn refusal_of_user(&self, words: &[Bytes]) -> Option<String> {
+    pub(super) fn acl_error(&self, words: &[Bytes]) -> Option<String> {
         if !self.login.is_current && self.needs_current_users(words) {
-            return Some(NOT_CURRENT.to_owned());
+            return Some(STALE_USERS.to_owned());
         }
-        let Some(denial) = self.denial(words) else { return self.refusal_of_bridge(words) };
+        let Some(denial) = self.denial(words) else { return self.bridge_acl_error(words) };
         // As in Redis, it is queued, and `EXEC` has its error.
         if matches!(denial, Denial::Sort(_)) && self.transaction.is_some() {
             return None;
         }
-        self.note(&denial, self.context());
+        self.log_denial(&denial, self.context());
         Some(denial.error(&self.login.name))
     }
 
     /// The error for a request that was admitted earlier and that the user may not run now.
-    pub(super) fn late_refusal(&self, words: &[Bytes], is_queued: bool) -> Option<String> {
+    pub(super) fn recheck_acl(&self, words: &[Bytes], is_queued: bool) -> Option<String> {
         if !self.is_authenticated {
-            let is_free = table::row_of(words).is_some_and(|spec| spec.has("no_auth"));
-            return (!is_free).then(|| NO_AUTH.to_owned());
+            let is_exempt = table::row_of(words).is_some_and(|spec| spec.has("no_auth"));
+            return (!is_exempt).then(|| NO_AUTH.to_owned());
         }
-        let Some(denial) = self.denial(words) else { return self.refusal_of_bridge(words) };
-        self.note(&denial, if is_queued { Context::Multi } else { Context::TopLevel });
+        let Some(denial) = self.denial(words) else { return self.bridge_acl_error(words) };
+        self.log_denial(&denial, if is_queued { Context::Multi } else { Context::TopLevel });
         let name = &self.login.name;
         Some(if is_queued { denial.error_in_exec(name) } else { denial.error(name) })
     }
 
     /// Redis would run a script with the rights of the bridge.
-    fn refusal_of_bridge(&self, words: &[Bytes]) -> Option<String> {
+    fn bridge_acl_error(&self, words: &[Bytes]) -> Option<String> {
         if self.proxy.is_none() || self.login.is_unrestricted() {
             return None;
         }
@@ -251,14 +251,14 @@ impl Connection {
     fn needs_current_users(&self, words: &[Bytes]) -> bool {
         table::row_of(words).is_some_and(|spec| match spec.parse {
             Some(_) => self.proxy.is_some(),
-            None => !is_harmless(spec),
+            None => !allows_stale_users(spec),
         })
     }
 }
 
 impl Driver {
     /// Tells whether a request must wait until the node's copy of the users is current.
-    pub(super) fn awaits_users(&self, words: &[Bytes]) -> bool {
+    pub(super) fn must_await_users(&self, words: &[Bytes]) -> bool {
         let connection = &self.connection;
         !connection.login.is_current
             && connection.is_authenticated
@@ -266,20 +266,20 @@ impl Driver {
     }
 
     /// Waits for that, at most as long as a request may take.
-    pub(super) async fn await_users(&mut self, words: &[Bytes]) -> Result<(), End> {
+    pub(super) async fn await_users(&mut self, words: &[Bytes]) -> Result<(), CloseReason> {
         self.flush().await?;
         // These wait without a limit for a node that starts.
         if table::row_of(words).is_some_and(|it| it.group == "pubsub" && !it.name.contains('|')) {
             self.await_sync().await?;
         }
         // Without them, the request is refused.
-        let _unknown = self.connection.shared.backend.await_users().await;
-        self.follow_users();
+        let _result = self.connection.shared.backend.await_users().await;
+        self.refresh_user();
         Ok(())
     }
 
-    pub(super) fn follow_users(&mut self) {
-        self.connection.follow_users();
+    pub(super) fn refresh_user(&mut self) {
+        self.connection.refresh_user();
         self.wire.set_authenticated(self.connection.is_authenticated);
     }
 }

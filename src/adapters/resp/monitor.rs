@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::slow_log::told;
+use super::slow_log::abbreviate;
 use crate::time::Timestamp;
 
 /// How many arguments of a command are shown, and how many bytes of each.
@@ -33,7 +33,7 @@ pub(super) struct Monitors {
 #[derive(Debug, Default)]
 struct Feed {
     queue: Mutex<Queue>,
-    came: Notify,
+    notify: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ pub(super) struct Monitor {
 
 impl Monitors {
     /// Shows a connection from now on what clients send.
-    pub(super) fn enter(self: &Arc<Self>) -> Monitor {
+    pub(super) fn register(self: &Arc<Self>) -> Monitor {
         let feed = Arc::new(Feed::default());
         let mut feeds = self.feeds.lock();
         feeds.push(Arc::clone(&feed));
@@ -61,16 +61,16 @@ impl Monitors {
     }
 
     /// Tells whether any client wants to see commands.
-    pub(super) fn is_any(&self) -> bool {
+    pub(super) fn has_monitors(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
     /// Shows a command that `client` has sent.
-    pub(super) fn show(&self, at: Timestamp, database: u8, client: &str, words: &[Bytes]) {
-        let line: Arc<str> = line(at, database, client, words).into();
+    pub(super) fn broadcast(&self, at: Timestamp, database: u8, client: &str, words: &[Bytes]) {
+        let line: Arc<str> = format_line(at, database, client, words).into();
         for feed in &*self.feeds.lock() {
             feed.queue.lock().push(&line);
-            feed.came.notify_one();
+            feed.notify.notify_one();
         }
     }
 }
@@ -109,7 +109,7 @@ impl Monitor {
             if let Some(line) = self.try_next() {
                 return line;
             }
-            self.feed.came.notified().await;
+            self.feed.notify.notified().await;
         }
     }
 }
@@ -123,13 +123,13 @@ impl Drop for Monitor {
 }
 
 /// A line as Redis writes it. What a client must know to come in is left out.
-fn line(at: Timestamp, database: u8, client: &str, words: &[Bytes]) -> String {
+fn format_line(at: Timestamp, database: u8, client: &str, words: &[Bytes]) -> String {
     let millis = at.as_millis();
     let mut line = format!("{}.{:03}000 [{database} {client}]", millis / 1000, millis % 1000);
     let name = words.first().map_or(&b""[..], |name| name);
     let is_secret = name.eq_ignore_ascii_case(b"auth") || name.eq_ignore_ascii_case(b"hello");
-    for (place, word) in told(words, words.len(), WORDS_MAX, BYTES_MAX).iter().enumerate() {
-        if is_secret && place > 0 {
+    for (index, word) in abbreviate(words, words.len(), WORDS_MAX, BYTES_MAX).iter().enumerate() {
+        if is_secret && index > 0 {
             line.push_str(" \"(redacted)\"");
             continue;
         }
@@ -165,33 +165,33 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_those_of_redis_and_hold_no_secret() {
+    fn lines_match_redis_and_redact_credentials() {
         let at = Timestamp::from_millis(1_339_518_083_107);
-        let line = |request: &[&'static [u8]]| line(at, 3, "127.0.0.1:5", &words(request));
-        let begin = "1339518083.107000 [3 127.0.0.1:5]";
+        let line = |request: &[&'static [u8]]| format_line(at, 3, "127.0.0.1:5", &words(request));
+        let prefix = "1339518083.107000 [3 127.0.0.1:5]";
         assert_eq!(
             line(&[b"SET", b"k", b"a\"\n\x01\xff"]),
-            format!(r#"{begin} "SET" "k" "a\"\n\x01\xff""#)
+            format!(r#"{prefix} "SET" "k" "a\"\n\x01\xff""#)
         );
-        assert_eq!(line(&[b"auth", b"secret"]), format!(r#"{begin} "auth" "(redacted)""#));
+        assert_eq!(line(&[b"auth", b"secret"]), format!(r#"{prefix} "auth" "(redacted)""#));
     }
 
     #[test]
     fn a_slow_monitor_loses_lines_and_is_told_how_many() {
         let monitors = Arc::new(Monitors::default());
-        assert!(!monitors.is_any());
-        let monitor = monitors.enter();
-        assert!(monitors.is_any());
+        assert!(!monitors.has_monitors());
+        let monitor = monitors.register();
+        assert!(monitors.has_monitors());
         let long = vec![Bytes::from(vec![b'x'; BYTES_MAX]); WORDS_MAX];
         let count = QUEUE_MAX / BYTES_MAX / WORDS_MAX + 7;
         for _ in 0..count {
-            monitors.show(Timestamp::ZERO, 0, "c", &long);
+            monitors.broadcast(Timestamp::ZERO, 0, "c", &long);
         }
         let lines: Vec<_> = std::iter::from_fn(|| monitor.try_next()).collect();
         let (last, shown) = lines.split_last().unwrap();
         assert!(last.ends_with(&format!("\"quorate.lost\" \"{}\"", count - shown.len())));
         assert!(shown.len() < count && monitor.try_next().is_none());
         drop(monitor);
-        assert!(!monitors.is_any());
+        assert!(!monitors.has_monitors());
     }
 }

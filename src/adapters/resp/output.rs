@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::reply::{self, PART, Writing};
-use super::turn::TimeSlice;
+use super::reply::{self, CHUNK_BYTES, ReplyEncoder};
+use super::time_slice::TimeSlice;
 use crate::command::Reply;
 use crate::resp::{Encoder, Version};
 
 /// Replies from this size on are encoded when their turn comes.
-pub(super) const LARGE: usize = 64 * 1024;
+pub(super) const LARGE_REPLY_BYTES: usize = 64 * 1024;
 /// An empty buffer of more than this is given back.
 const IDLE_BUFFER_MAX: usize = 64 * 1024;
 
@@ -25,7 +25,7 @@ pub(super) struct Output {
     /// A value that comes behind `front`, written from where it lies.
     value: Bytes,
     /// What comes then.
-    waiting: VecDeque<Part>,
+    queue: VecDeque<Part>,
     /// About how many bytes `waiting` has.
     size: usize,
     /// Small replies and pushes, behind all else.
@@ -34,7 +34,7 @@ pub(super) struct Output {
 
 enum Part {
     Bytes(BytesMut),
-    Reply { writing: Writing, size: usize },
+    Reply { encoder: ReplyEncoder, size: usize },
 }
 
 /// A place in the output, behind which it can be cut off as long as nothing is written.
@@ -52,15 +52,15 @@ impl Output {
 
     /// Adds a reply of `size` bytes.
     pub(super) fn add(&mut self, reply: Reply, size: usize, version: Version) {
-        if size < LARGE {
+        if size < LARGE_REPLY_BYTES {
             return reply::write(&reply, &mut self.encoder(version));
         }
         if !self.tail.is_empty() {
             self.size = self.size.saturating_add(self.tail.len());
-            self.waiting.push_back(Part::Bytes(std::mem::take(&mut self.tail)));
+            self.queue.push_back(Part::Bytes(std::mem::take(&mut self.tail)));
         }
         self.size = self.size.saturating_add(size);
-        self.waiting.push_back(Part::Reply { writing: Writing::new(reply, version), size });
+        self.queue.push_back(Part::Reply { encoder: ReplyEncoder::new(reply, version), size });
     }
 
     /// Adds encoded replies.
@@ -82,34 +82,34 @@ impl Output {
     pub(super) fn is_empty(&self) -> bool {
         self.front.is_empty()
             && self.value.is_empty()
-            && self.waiting.is_empty()
+            && self.queue.is_empty()
             && self.tail.is_empty()
     }
 
     pub(super) fn mark(&self) -> Mark {
-        Mark { parts: self.waiting.len(), tail: self.tail.len() }
+        Mark { parts: self.queue.len(), tail: self.tail.len() }
     }
 
     /// Takes away what was added since `mark`. Nothing may have been written since.
-    pub(super) fn cut(&mut self, mark: Mark) -> Self {
-        let mut cut = Self { waiting: self.waiting.split_off(mark.parts), ..Self::default() };
+    pub(super) fn split_off(&mut self, mark: Mark) -> Self {
+        let mut removed = Self { queue: self.queue.split_off(mark.parts), ..Self::default() };
         // What was the tail then is the first part behind it now.
         if mark.tail > 0
-            && let Some(Part::Bytes(tail)) = cut.waiting.pop_front()
+            && let Some(Part::Bytes(tail)) = removed.queue.pop_front()
         {
-            cut.tail = std::mem::replace(&mut self.tail, tail);
+            removed.tail = std::mem::replace(&mut self.tail, tail);
             self.tail.truncate(mark.tail);
         } else {
-            cut.tail = self.tail.split_off(mark.tail);
+            removed.tail = self.tail.split_off(mark.tail);
         }
-        self.size = self.waiting.iter().map(Part::size).fold(0, usize::saturating_add);
-        cut
+        self.size = self.queue.iter().map(Part::size).fold(0, usize::saturating_add);
+        removed
     }
 
     /// Gives what is to be written next; nothing when nothing waits.
     pub(super) fn chunk(&mut self) -> &[u8] {
         while self.front.is_empty() && self.value.is_empty() {
-            let Some(part) = self.waiting.front_mut() else {
+            let Some(part) = self.queue.front_mut() else {
                 self.front = BytesMut::new();
                 return &self.tail;
             };
@@ -119,14 +119,14 @@ impl Output {
                     self.front = std::mem::take(bytes);
                     true
                 }
-                Part::Reply { writing, .. } => {
-                    self.value = writing.encode(&mut self.front).unwrap_or_default();
-                    writing.is_done()
+                Part::Reply { encoder, .. } => {
+                    self.value = encoder.encode(&mut self.front).unwrap_or_default();
+                    encoder.is_done()
                 }
             };
             if is_done {
                 self.size = self.size.saturating_sub(written);
-                self.waiting.pop_front();
+                self.queue.pop_front();
             }
         }
         if self.front.is_empty() { &self.value } else { &self.front }
@@ -143,19 +143,19 @@ impl Output {
         }
         if self.is_empty() {
             self.front = BytesMut::new();
-            give_back_if_large(&mut self.tail);
+            free_if_large(&mut self.tail);
         }
     }
 
     /// Drops all that waits, step by step: a large reply has many values to free.
-    pub(super) async fn discard(mut self, turn: &mut TimeSlice) {
+    pub(super) async fn discard(mut self, budget: &mut TimeSlice) {
         loop {
             let count = self.chunk().len();
             if count == 0 {
                 return;
             }
             self.advance(count);
-            turn.spend_bytes(count.min(PART)).await;
+            budget.spend_bytes(count.min(CHUNK_BYTES)).await;
         }
     }
 }
@@ -171,7 +171,7 @@ impl Part {
 
 /// Drops the memory of an empty buffer that has become large. Its capacity alone does not tell: what was consumed at the
 /// front does not count in it.
-pub(super) fn give_back_if_large(buffer: &mut BytesMut) {
+pub(super) fn free_if_large(buffer: &mut BytesMut) {
     if buffer.try_reclaim(IDLE_BUFFER_MAX.saturating_add(1)) {
         *buffer = BytesMut::new();
     }
@@ -182,15 +182,15 @@ mod tests {
     use super::*;
 
     /// Takes all that waits, by small steps; tells how large the largest chunk was.
-    fn take(out: &mut Output) -> (Vec<u8>, usize) {
-        let (mut taken, mut largest) = (Vec::new(), 0);
+    fn drain(out: &mut Output) -> (Vec<u8>, usize) {
+        let (mut drained, mut largest) = (Vec::new(), 0);
         loop {
             let chunk = out.chunk();
             largest = largest.max(chunk.len());
             let count = chunk.len().min(1_000);
-            taken.extend_from_slice(&chunk[..count]);
+            drained.extend_from_slice(&chunk[..count]);
             if count == 0 {
-                return (taken, largest);
+                return (drained, largest);
             }
             out.advance(count);
         }
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn large_replies_come_in_parts_and_in_their_order() {
-        let value = Reply::Bulk(Bytes::from(vec![b'v'; 3 * LARGE]));
+        let value = Reply::Bulk(Bytes::from(vec![b'v'; 3 * LARGE_REPLY_BYTES]));
         let pairs = Reply::Pairs(vec![Reply::Integer(7); 10_000]);
         let mixed = Reply::Array(vec![value.clone(), numbers(3), pairs, value.clone()]);
         let replies = [Reply::Ok, numbers(50_000), Reply::Nil, value, mixed, numbers(2), Reply::Ok];
@@ -216,15 +216,15 @@ mod tests {
             reply::write(reply, &mut Encoder::new(&mut whole, Version::Resp3));
         }
         assert!(out.len() >= whole.len());
-        let (taken, largest) = take(&mut out);
-        assert!(taken == whole, "{} bytes of {}", taken.len(), whole.len());
-        assert_eq!(largest, 3 * LARGE, "only a value is larger than a part");
+        let (drained, largest) = drain(&mut out);
+        assert!(drained == whole, "{} bytes of {}", drained.len(), whole.len());
+        assert_eq!(largest, 3 * LARGE_REPLY_BYTES, "only a value is larger than a part");
         assert!(out.is_empty());
         assert_eq!(out.len(), 0);
     }
 
     #[test]
-    fn what_was_added_since_a_mark_is_cut_off() {
+    fn split_off_removes_output_after_the_mark() {
         for before in [Reply::Ok, numbers(50_000)] {
             for since in [Reply::Nil, numbers(60_000)] {
                 let mut out = Output::default();
@@ -232,26 +232,26 @@ mod tests {
                 let mark = out.mark();
                 add(&mut out, &since);
                 add(&mut out, &Reply::Ok);
-                let mut cut = out.cut(mark);
+                let mut removed = out.split_off(mark);
                 let encoded = |reply: &Reply| {
                     let mut bytes = BytesMut::new();
                     reply::write(reply, &mut Encoder::new(&mut bytes, Version::Resp3));
                     bytes
                 };
-                assert!(take(&mut out).0 == encoded(&before));
-                assert!(take(&mut cut).0 == [encoded(&since), encoded(&Reply::Ok)].concat());
+                assert!(drain(&mut out).0 == encoded(&before));
+                assert!(drain(&mut removed).0 == [encoded(&since), encoded(&Reply::Ok)].concat());
             }
         }
     }
 
     #[test]
-    fn a_large_buffer_is_given_back_though_its_front_was_consumed() {
+    fn large_consumed_buffer_is_freed() {
         let mut buffer = BytesMut::from(&vec![0; IDLE_BUFFER_MAX * 4][..]);
         buffer.advance(IDLE_BUFFER_MAX * 4);
-        give_back_if_large(&mut buffer);
+        free_if_large(&mut buffer);
         assert!(!buffer.try_reclaim(1));
         let mut small = BytesMut::with_capacity(1_024);
-        give_back_if_large(&mut small);
+        free_if_large(&mut small);
         assert!(small.capacity() >= 1_024);
     }
 }

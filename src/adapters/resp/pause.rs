@@ -10,32 +10,33 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The longest pause: in practice, for ever.
-const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+const PAUSE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// The pause of one port.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
     /// Whether there may be one, to be looked at with every command.
     is_on: AtomicBool,
-    until: watch::Sender<Option<Until>>,
+    until: watch::Sender<Option<PauseDeadline>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Until {
+pub(super) struct PauseDeadline {
     at: Instant,
     /// Whether reads wait, too.
-    holds_reads: bool,
+    blocks_reads: bool,
 }
 
 impl Pause {
     /// Lets clients wait for so long. A pause that is there is never shortened, and goes on holding what it holds.
-    pub(super) fn begin(&self, time: Duration, holds_reads: bool) {
+    pub(super) fn begin(&self, time: Duration, blocks_reads: bool) {
         let now = Instant::now();
-        let at = now + time.min(LONGEST);
+        let at = now + time.min(PAUSE_MAX);
         self.until.send_modify(|until| {
-            let old = until.filter(|until| until.at > now).unwrap_or(Until { at, holds_reads });
-            let holds_reads = old.holds_reads || holds_reads;
-            *until = Some(Until { at: old.at.max(at), holds_reads });
+            let old =
+                until.filter(|until| until.at > now).unwrap_or(PauseDeadline { at, blocks_reads });
+            let blocks_reads = old.blocks_reads || blocks_reads;
+            *until = Some(PauseDeadline { at: old.at.max(at), blocks_reads });
         });
         self.is_on.store(true, Ordering::Release);
     }
@@ -46,16 +47,16 @@ impl Pause {
     }
 
     /// What tells of changes from now on.
-    pub(super) fn look(&self) -> watch::Receiver<Option<Until>> {
+    pub(super) fn subscribe(&self) -> watch::Receiver<Option<PauseDeadline>> {
         self.until.subscribe()
     }
 
     /// Until when a command waits, if it does.
-    pub(super) fn holds(&self, writes: bool) -> Option<Instant> {
+    pub(super) fn deadline(&self, writes: bool) -> Option<Instant> {
         if !self.is_on.load(Ordering::Acquire) {
             return None;
         }
         let until = (*self.until.borrow())?;
-        (until.at > Instant::now() && (writes || until.holds_reads)).then_some(until.at)
+        (until.at > Instant::now() && (writes || until.blocks_reads)).then_some(until.at)
     }
 }

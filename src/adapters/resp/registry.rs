@@ -28,27 +28,27 @@ pub(super) struct Registry {
 
 #[derive(Debug, Default)]
 struct Inner {
-    cards: BTreeMap<u64, Arc<Card>>,
+    clients: BTreeMap<u64, Arc<ClientHandle>>,
 }
 
 /// One connection as the others see it.
 #[derive(Debug)]
-pub(super) struct Card {
+pub(super) struct ClientHandle {
     pub(super) id: u64,
     pub(super) address: Address,
     pub(super) local_address: Address,
-    since: Instant,
-    facts: Mutex<Facts>,
+    connected_at: Instant,
+    info: Mutex<ClientInfo>,
     is_killed: AtomicBool,
     kill: Notify,
-    waiting: Mutex<Option<oneshot::Sender<Interrupt>>>,
+    unblock_tx: Mutex<Option<oneshot::Sender<Interrupt>>>,
     /// What other connections redirect to this one.
     pub(super) invalidations: Inbox,
 }
 
 /// What changes about a connection.
 #[derive(Clone, Debug)]
-pub(super) struct Facts {
+pub(super) struct ClientInfo {
     pub(super) name: String,
     pub(super) user: Bytes,
     pub(super) library_name: String,
@@ -71,9 +71,9 @@ pub(super) struct Facts {
 
 /// A place in the registry; given back when dropped.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct Registration {
     registry: Arc<Registry>,
-    pub(super) card: Arc<Card>,
+    pub(super) handle: Arc<ClientHandle>,
 }
 
 impl Registry {
@@ -82,50 +82,50 @@ impl Registry {
     }
 
     /// Takes a place for the client of that number, or nothing when all are taken.
-    pub(super) fn enter(
+    pub(super) fn register(
         self: &Arc<Self>,
         id: u64,
         address: Address,
         local_address: Address,
-    ) -> Option<Seat> {
+    ) -> Option<Registration> {
         let mut inner = self.inner.lock();
-        if inner.cards.len() >= self.clients_max {
+        if inner.clients.len() >= self.clients_max {
             return None;
         }
         let now = Instant::now();
-        let card = Arc::new(Card {
+        let handle = Arc::new(ClientHandle {
             id,
             address,
             local_address,
-            since: now,
-            facts: Mutex::new(Facts::new(now)),
+            connected_at: now,
+            info: Mutex::new(ClientInfo::new(now)),
             is_killed: AtomicBool::new(false),
             kill: Notify::new(),
-            waiting: Mutex::new(None),
+            unblock_tx: Mutex::new(None),
             invalidations: Inbox::default(),
         });
-        inner.cards.insert(card.id, Arc::clone(&card));
-        Some(Seat { registry: Arc::clone(self), card })
+        inner.clients.insert(handle.id, Arc::clone(&handle));
+        Some(Registration { registry: Arc::clone(self), handle })
     }
 
     /// Finds a connection that has not been killed.
-    pub(super) fn find(&self, id: u64) -> Option<Arc<Card>> {
-        self.inner.lock().cards.get(&id).filter(|card| !card.is_killed()).cloned()
+    pub(super) fn find(&self, id: u64) -> Option<Arc<ClientHandle>> {
+        self.inner.lock().clients.get(&id).filter(|handle| !handle.is_killed()).cloned()
     }
 
     /// All connections that have not been killed, in the order of their ids.
-    pub(super) fn all(&self) -> Vec<Arc<Card>> {
-        self.inner.lock().cards.values().filter(|card| !card.is_killed()).cloned().collect()
+    pub(super) fn all(&self) -> Vec<Arc<ClientHandle>> {
+        self.inner.lock().clients.values().filter(|handle| !handle.is_killed()).cloned().collect()
     }
 }
 
-impl Drop for Seat {
+impl Drop for Registration {
     fn drop(&mut self) {
-        self.registry.inner.lock().cards.remove(&self.card.id);
+        self.registry.inner.lock().clients.remove(&self.handle.id);
     }
 }
 
-impl Facts {
+impl ClientInfo {
     const fn new(now: Instant) -> Self {
         Self {
             name: String::new(),
@@ -152,15 +152,15 @@ impl Facts {
     }
 }
 
-impl Card {
+impl ClientHandle {
     /// Changes what is shown.
-    pub(super) fn change(&self, change: impl FnOnce(&mut Facts)) {
-        change(&mut self.facts.lock());
+    pub(super) fn update(&self, update: impl FnOnce(&mut ClientInfo)) {
+        update(&mut self.info.lock());
     }
 
     /// What is shown now.
-    pub(super) fn facts(&self) -> Facts {
-        self.facts.lock().clone()
+    pub(super) fn info(&self) -> ClientInfo {
+        self.info.lock().clone()
     }
 
     /// Ends the connection as soon as its task looks.
@@ -182,36 +182,36 @@ impl Card {
 
     /// Says that the connection blocks from now on, and how it is woken.
     pub(super) fn begin_wait(&self, wake: oneshot::Sender<Interrupt>) {
-        *self.waiting.lock() = Some(wake);
+        *self.unblock_tx.lock() = Some(wake);
     }
 
     /// Says that the connection blocks no more.
     pub(super) fn end_wait(&self) {
-        *self.waiting.lock() = None;
+        *self.unblock_tx.lock() = None;
     }
 
     /// Wakes the connection if it blocks; tells whether it did.
-    pub(super) fn unblock(&self, how: Interrupt) -> bool {
-        let wake = self.waiting.lock().take();
-        wake.is_some_and(|wake| wake.send(how).is_ok())
+    pub(super) fn unblock(&self, reason: Interrupt) -> bool {
+        let wake = self.unblock_tx.lock().take();
+        wake.is_some_and(|wake| wake.send(reason).is_ok())
     }
 
     pub(super) fn is_blocked(&self) -> bool {
-        self.waiting.lock().is_some()
+        self.unblock_tx.lock().is_some()
     }
 
     /// The line of CLIENT LIST, without its end. What this server does not have is told as zero; `oll` and `omem` are the
     /// messages that wait for a subscriber, and `lost`, which Redis does not have, those that it lost.
-    pub(super) fn line(&self) -> String {
-        let facts = self.facts();
+    pub(super) fn info_line(&self) -> String {
+        let info = self.info();
         let mut flags = String::new();
         for (is_set, flag) in [
-            (facts.is_subscribed(), 'P'),
-            (facts.queued.is_some(), 'x'),
+            (info.is_subscribed(), 'P'),
+            (info.queued.is_some(), 'x'),
             (self.is_blocked(), 'b'),
             (matches!(self.address, Address::Unix(_)), 'U'),
-            (facts.redirect.is_some(), 't'),
-            (facts.is_exempt_from_eviction, 'e'),
+            (info.redirect.is_some(), 't'),
+            (info.is_exempt_from_eviction, 'e'),
         ] {
             if is_set {
                 flags.push(flag);
@@ -220,9 +220,9 @@ impl Card {
         if flags.is_empty() {
             flags.push('N');
         }
-        let queue = facts.meter.as_ref().map_or_else(QueueReport::default, Meter::read);
-        let redirect = facts.redirect.map_or(-1, i128::from);
-        let multi = facts.queued.map_or(-1, |count| i64::try_from(count).unwrap_or(i64::MAX));
+        let queue = info.meter.as_ref().map_or_else(QueueReport::default, Meter::read);
+        let redirect = info.redirect.map_or(-1, i128::from);
+        let multi = info.queued.map_or(-1, |count| i64::try_from(count).unwrap_or(i64::MAX));
         format!(
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} \
              multi={multi} watch=0 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll={} omem={} tot-mem=0 \
@@ -230,20 +230,20 @@ impl Card {
             self.id,
             self.address,
             self.local_address,
-            facts.name,
-            self.since.elapsed().as_secs(),
-            facts.last_seen.elapsed().as_secs(),
-            facts.database,
-            facts.channels,
-            facts.patterns,
-            facts.sharded,
+            info.name,
+            self.connected_at.elapsed().as_secs(),
+            info.last_seen.elapsed().as_secs(),
+            info.database,
+            info.channels,
+            info.patterns,
+            info.sharded,
             queue.queued,
             queue.queued_bytes,
-            facts.last_command,
-            String::from_utf8_lossy(&facts.user),
-            if facts.version == Version::Resp3 { 3 } else { 2 },
-            facts.library_name,
-            facts.library_version,
+            info.last_command,
+            String::from_utf8_lossy(&info.user),
+            if info.version == Version::Resp3 { 3 } else { 2 },
+            info.library_name,
+            info.library_version,
             queue.counters.lost_slow.saturating_add(queue.counters.lost_link),
         )
     }

@@ -4,16 +4,16 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::turn::TimeSlice;
+use super::time_slice::TimeSlice;
 use crate::command::Reply;
 use crate::resp::{Encoder, Version};
 
 /// About how many bytes of a large reply are encoded at once.
-pub(super) const PART: usize = 32 * 1024;
+pub(super) const CHUNK_BYTES: usize = 32 * 1024;
 /// A value from this size on in a large reply is written from where it lies.
-const SHARED_MIN: usize = 32 * 1024;
+const ZERO_COPY_MIN: usize = 32 * 1024;
 /// How many elements of a reply are measured between two looks at the turn.
-const MEASURED: usize = 2_048;
+const MEASURE_BATCH_LEN: usize = 2_048;
 
 /// Writes a reply.
 pub(super) fn write(reply: &Reply, to: &mut Encoder<'_>) {
@@ -90,24 +90,24 @@ fn items(reply: &Reply) -> &[Reply] {
 }
 
 /// Gives [`Reply::size`], and lets others run while it looks at many elements.
-pub(super) async fn size(reply: &Reply, turn: &mut TimeSlice) -> usize {
+pub(super) async fn size(reply: &Reply, budget: &mut TimeSlice) -> usize {
     let items = items(reply);
-    if items.len() < MEASURED {
+    if items.len() < MEASURE_BATCH_LEN {
         return reply.size();
     }
     let mut size = Reply::Nil.size();
-    for some in items.chunks(MEASURED) {
-        size = some.iter().map(Reply::size).fold(size, usize::saturating_add);
-        turn.spend(some.len() / 32).await;
+    for chunk in items.chunks(MEASURE_BATCH_LEN) {
+        size = chunk.iter().map(Reply::size).fold(size, usize::saturating_add);
+        budget.spend(chunk.len() / 32).await;
     }
     size
 }
 
 /// A large reply on its way to the client. It gives up each element as it is encoded.
-pub(super) struct Writing {
+pub(super) struct ReplyEncoder {
     version: Version,
     /// The elements that are still to come, of the innermost aggregate last.
-    open: Vec<Items>,
+    stack: Vec<Items>,
     /// Whether the end of a value is to be written that was written from where it lies.
     is_value_open: bool,
 }
@@ -117,25 +117,25 @@ struct Items {
     is_paired: bool,
 }
 
-impl Writing {
+impl ReplyEncoder {
     pub(super) fn new(reply: Reply, version: Version) -> Self {
         let all = Items { rest: vec![reply].into_iter(), is_paired: false };
-        Self { version, open: vec![all], is_value_open: false }
+        Self { version, stack: vec![all], is_value_open: false }
     }
 
     /// Encodes about [`PART`] bytes more, or as much as stands before a large value, which is given back to be written next.
     pub(super) fn encode(&mut self, out: &mut BytesMut) -> Option<Bytes> {
         let version = self.version;
-        out.reserve(PART);
+        out.reserve(CHUNK_BYTES);
         if std::mem::take(&mut self.is_value_open) {
             Encoder::new(out, version).bulk_end();
         }
-        while out.len() < PART
-            && let Some(items) = self.open.last_mut()
+        while out.len() < CHUNK_BYTES
+            && let Some(items) = self.stack.last_mut()
         {
             let left = items.rest.len();
             let Some(reply) = items.rest.next() else {
-                self.open.pop();
+                self.stack.pop();
                 continue;
             };
             let mut to = Encoder::new(out, version);
@@ -143,7 +143,7 @@ impl Writing {
                 to.array(2);
             }
             if let Reply::Bulk(value) = &reply
-                && value.len() >= SHARED_MIN
+                && value.len() >= ZERO_COPY_MIN
             {
                 to.bulk_header(value.len());
                 self.is_value_open = true;
@@ -157,14 +157,14 @@ impl Writing {
             | Reply::Pairs(items)
             | Reply::Keyed(items) = reply
             {
-                self.open.push(Items { rest: items.into_iter(), is_paired });
+                self.stack.push(Items { rest: items.into_iter(), is_paired });
             }
         }
         None
     }
 
     pub(super) const fn is_done(&self) -> bool {
-        self.open.is_empty() && !self.is_value_open
+        self.stack.is_empty() && !self.is_value_open
     }
 }
 
@@ -189,7 +189,7 @@ mod tests {
                 write(&reply, &mut Encoder::new(&mut out, version));
                 assert_eq!(out, expected.replace('|', "\r\n"));
                 let mut parts = BytesMut::new();
-                assert_eq!(Writing::new(reply.clone(), version).encode(&mut parts), None);
+                assert_eq!(ReplyEncoder::new(reply.clone(), version).encode(&mut parts), None);
                 assert_eq!(parts, out);
             }
         }

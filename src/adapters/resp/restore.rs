@@ -8,11 +8,11 @@ use crate::command::key::busy_key;
 use crate::command::{Command, Error, KeyCommand, Reply};
 
 /// What the node is asked in its place.
-pub(super) fn question(key: Bytes) -> Command {
+pub(super) fn probe(key: Bytes) -> Command {
     KeyCommand::Exists { keys: vec![key] }.into()
 }
 
 /// What the client gets, by the node's reply to [`question`].
-pub(super) fn refusal(exists: &Reply, mistake: Error) -> Reply {
-    Reply::Error(if *exists == Reply::Integer(1) { busy_key() } else { mistake })
+pub(super) fn refusal(exists: &Reply, error: Error) -> Reply {
+    Reply::Error(if *exists == Reply::Integer(1) { busy_key() } else { error })
 }

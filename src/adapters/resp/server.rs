@@ -17,18 +17,18 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::access::Access;
 use super::backend::Backend;
-use super::commands::Moot;
+use super::commands::InertSettings;
 use super::config::{Config, Password};
 use super::connection::Connection;
 use super::denials::Denials;
-use super::discovery::{self, Look, Masters};
-use super::drive::{Driver, End};
-use super::files::{self, Reserve};
+use super::discovery::{self, MasterNames, ProbeCache};
+use super::driver::{CloseReason, Driver};
+use super::fd_limit::{self, SpareFd};
 use super::handshake::Handshakes;
 use super::keepalive;
 use super::monitor::Monitors;
 use super::pause::Pause;
-use super::registry::{Registry, Seat};
+use super::registry::{Registration, Registry};
 use super::slow_log::SlowLog;
 use super::socket::{Address, Socket};
 use super::stats::Stats;
@@ -37,7 +37,7 @@ use super::wire::Wire;
 use crate::bridge::Bridge;
 use crate::consensus::Client;
 use crate::node::bind::Patterns;
-use crate::node::{Attendant, Node};
+use crate::node::{ClientQueryHandler, Node};
 use crate::resp::Limits;
 use crate::time::Clock;
 use crate::time::beat;
@@ -48,9 +48,9 @@ pub(super) const REDIS_VERSION: &str = "7.4.0";
 /// How long connections may take to end when the port closes.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 /// How long accepting pauses when the system cannot let anyone in.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
+const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Why the port cannot open. The operator must change the configuration.
 #[derive(Debug, thiserror::Error)]
@@ -111,10 +111,10 @@ pub(super) struct Shared {
     pub(super) stats: Stats,
     pub(super) monitors: Arc<Monitors>,
     pub(super) slow_log: SlowLog,
-    pub(super) moot: Moot,
+    pub(super) inert_settings: InertSettings,
     pub(super) pause: Pause,
-    pub(super) masters: Masters,
-    pub(super) look: Look,
+    pub(super) masters: MasterNames,
+    pub(super) probes: ProbeCache,
     pub(super) access: Access,
     handshakes: Option<Handshakes>,
 }
@@ -195,15 +195,15 @@ impl Server {
         config: Config,
         access: Access,
     ) -> Result<Self, Error> {
-        let password = match admission(&config) {
+        let password = match required_password(&config) {
             Err(Error::Exposed { .. }) if access.requires_certificate() => None,
             password => password?,
         };
         let address = config.listen;
-        let failed = |source| Error::Bind { address, source };
-        let listener = TcpListener::bind(address).await.map_err(failed)?;
+        let to_error = |source| Error::Bind { address, source };
+        let listener = TcpListener::bind(address).await.map_err(to_error)?;
         Self::start(Listeners::new(listener, access)?, backend, bridge, (config, password), true)
-            .map_err(failed)
+            .map_err(to_error)
     }
 
     /// Serves a port that is bound already, as a single Redis, and does not announce it to other nodes.
@@ -227,7 +227,7 @@ impl Server {
         is_announced: bool,
     ) -> io::Result<Self> {
         let address = listeners.tcp.local_addr()?;
-        config.clients_max = files::clients_max(config.clients_max);
+        config.clients_max = fd_limit::clients_max(config.clients_max);
         let shared = Arc::new(Shared {
             patterns: backend.patterns(),
             backend,
@@ -242,16 +242,16 @@ impl Server {
             stats: Stats::default(),
             monitors: Arc::default(),
             slow_log: SlowLog::default(),
-            moot: Moot::default(),
+            inert_settings: InertSettings::default(),
             pause: Pause::default(),
-            masters: Masters::default(),
-            look: Look::default(),
+            masters: MasterNames::default(),
+            probes: ProbeCache::default(),
             access: std::mem::take(&mut listeners.access),
             handshakes: listeners.handshakes.take(),
             config,
         });
-        let attendant: Arc<dyn Attendant> = Arc::<Shared>::clone(&shared);
-        shared.backend.attend(Arc::downgrade(&attendant));
+        let handler: Arc<dyn ClientQueryHandler> = Arc::<Shared>::clone(&shared);
+        shared.backend.register_port(Arc::downgrade(&handler));
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(serve(listeners, shared, is_announced, stopped));
         Ok(Self { address, stop: Some(stop), task })
@@ -283,7 +283,7 @@ impl Config {
     /// How many files a process must be allowed to open to let in `clients_max` clients and keep some for the node itself.
     #[must_use]
     pub const fn files_needed(&self) -> u64 {
-        if self.enabled { files::needed(self.clients_max) } else { 0 }
+        if self.enabled { fd_limit::required_fds(self.clients_max) } else { 0 }
     }
 
     /// Checks what can be checked before the port opens: the password, and that there is one where other machines reach
@@ -292,12 +292,12 @@ impl Config {
     /// # Errors
     /// [`Error::Exposed`], [`Error::PasswordFile`] or [`Error::EmptyPassword`].
     pub fn check(&self) -> Result<(), Error> {
-        if self.enabled { admission(self).map(drop) } else { Ok(()) }
+        if self.enabled { required_password(self).map(drop) } else { Ok(()) }
     }
 }
 
 /// The password that clients must give.
-fn admission(config: &Config) -> Result<Option<Password>, Error> {
+fn required_password(config: &Config) -> Result<Option<Password>, Error> {
     let address = config.listen;
     let password = password(config)?;
     if password.is_none() && !address.ip().is_loopback() {
@@ -309,8 +309,8 @@ fn admission(config: &Config) -> Result<Option<Password>, Error> {
 fn password(config: &Config) -> Result<Option<Password>, Error> {
     let password = match &config.password_file {
         Some(path) => {
-            let failed = |source| Error::PasswordFile { path: path.clone(), source };
-            Some(Password::read(path).map_err(failed)?)
+            let to_error = |source| Error::PasswordFile { path: path.clone(), source };
+            Some(Password::read(path).map_err(to_error)?)
         }
         None => config.password.clone(),
     };
@@ -328,8 +328,8 @@ async fn serve(
     mut stopped: oneshot::Receiver<()>,
 ) {
     let mut connections = JoinSet::new();
-    let mut reserve = Reserve::new();
-    let mut seconds = beat::every(Duration::from_secs(1));
+    let mut reserve = SpareFd::new();
+    let mut sample_timer = beat::every(Duration::from_secs(1));
     // They end when this is dropped.
     let mut watchers = JoinSet::new();
     if is_announced {
@@ -348,12 +348,12 @@ async fn serve(
                     tracing::error!(%error, "resp: a connection's task failed");
                 }
             }
-            _ = seconds.tick() => shared.stats.sample(),
+            _ = sample_timer.tick() => shared.stats.sample(),
             accepted = listeners.accept_unix() => match accepted {
                 Ok(stream) => admit_unix(stream, &shared, &mut connections),
                 Err(error) => {
                     tracing::warn!(%error, "resp: cannot accept a connection on the unix socket");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
             },
             accepted = listener.accept() => match accepted {
@@ -361,16 +361,16 @@ async fn serve(
                     reserve.restore();
                     admit(stream, address, &shared, &mut connections);
                 }
-                Err(error) if files::is_none_left(&error) => {
+                Err(error) if fd_limit::is_none_left(&error) => {
                     match reserve.accept(listener).await {
                         Some(stream) => refuse(&stream, &shared),
-                        None => sleep(ACCEPT_PAUSE).await,
+                        None => sleep(ACCEPT_RETRY_DELAY).await,
                     }
                     reserve.restore();
                 }
                 Err(error) => {
                     tracing::warn!(%error, "resp: cannot accept a connection");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
             },
         }
@@ -380,7 +380,7 @@ async fn serve(
     if is_announced {
         shared.backend.advertise_redis_endpoint(None).await;
     }
-    shared.registry.all().iter().for_each(|card| card.kill());
+    shared.registry.all().iter().for_each(|handle| handle.kill());
     let all_ended = async { while connections.join_next().await.is_some() {} };
     if timeout(SHUTDOWN_GRACE, all_ended).await.is_err() {
         connections.shutdown().await;
@@ -395,7 +395,7 @@ fn refuse(stream: &TcpStream, shared: &Shared) {
         return;
     }
     // Fits the socket's buffer, which is empty; if not, the client sees the end all the same.
-    let _written = stream.try_write(TOO_MANY);
+    let _written = stream.try_write(TOO_MANY_CLIENTS);
 }
 
 fn admit(
@@ -405,11 +405,12 @@ fn admit(
     connections: &mut JoinSet<()>,
 ) {
     let local_address = stream.local_addr().unwrap_or(shared.address);
-    let Some((client, seat)) = enter(shared, Address::Tcp(address), Address::Tcp(local_address))
+    let Some((client, registration)) =
+        register(shared, Address::Tcp(address), Address::Tcp(local_address))
     else {
         let Some(handshakes) = &shared.handshakes else { return refuse(&stream, shared) };
         shared.stats.rejected.add(1);
-        if let Some(refusal) = handshakes.refuse(stream, TOO_MANY) {
+        if let Some(refusal) = handshakes.refuse(stream, TOO_MANY_CLIENTS) {
             connections.spawn(refusal);
         }
         return;
@@ -423,11 +424,11 @@ fn admit(
     let shared = Arc::clone(shared);
     connections.spawn(async move {
         let socket = match &shared.handshakes {
-            Some(handshakes) => Box::pin(handshakes.secure(stream, &seat.card)).await,
+            Some(handshakes) => Box::pin(handshakes.accept(stream, &registration.handle)).await,
             None => Some(Socket::Tcp(stream)),
         };
         if let Some(socket) = socket {
-            attend(socket, shared, client, seat).await;
+            serve_client(socket, shared, client, registration).await;
         }
     });
 }
@@ -435,25 +436,39 @@ fn admit(
 fn admit_unix(stream: UnixStream, shared: &Arc<Shared>, connections: &mut JoinSet<()>) {
     let path = shared.access.unix_socket.clone().unwrap_or_default();
     let address = Address::Unix(path.to_string_lossy().into());
-    if let Some((client, seat)) = enter(shared, address.clone(), address) {
-        connections.spawn(attend(Socket::Unix(stream), Arc::clone(shared), client, seat));
+    if let Some((client, registration)) = register(shared, address.clone(), address) {
+        connections.spawn(serve_client(
+            Socket::Unix(stream),
+            Arc::clone(shared),
+            client,
+            registration,
+        ));
     } else {
         shared.stats.rejected.add(1);
-        let _written = socket2::SockRef::from(&stream).send(TOO_MANY);
+        let _written = socket2::SockRef::from(&stream).send(TOO_MANY_CLIENTS);
     }
 }
 
 /// Takes a place for a client, if one is free.
-fn enter(shared: &Shared, address: Address, local_address: Address) -> Option<(Client, Seat)> {
+fn register(
+    shared: &Shared,
+    address: Address,
+    local_address: Address,
+) -> Option<(Client, Registration)> {
     let client = shared.backend.client();
-    let id = shared.backend.client_ids_begin().saturating_add(client.number());
-    let seat = shared.registry.enter(id, address, local_address)?;
+    let id = shared.backend.client_id_base().saturating_add(client.number());
+    let registration = shared.registry.register(id, address, local_address)?;
     shared.stats.connections.add(1);
-    Some((client, seat))
+    Some((client, registration))
 }
 
 /// Serves a client until its connection ends.
-async fn attend(socket: Socket, shared: Arc<Shared>, client: Client, seat: Seat) {
+async fn serve_client(
+    socket: Socket,
+    shared: Arc<Shared>,
+    client: Client,
+    registration: Registration,
+) {
     let config = &shared.config;
     let size = |size: bytesize::ByteSize| usize::try_from(size.as_u64()).unwrap_or(usize::MAX);
     let limits = Limits {
@@ -462,14 +477,17 @@ async fn attend(socket: Socket, shared: Arc<Shared>, client: Client, seat: Seat)
         request_max: size(config.request_max),
         ..Limits::default()
     };
-    let connection = Connection::new(shared, Arc::clone(&seat.card), client);
+    let connection = Connection::new(shared, Arc::clone(&registration.handle), client);
     let (end, wire) = Driver::new(Wire::new(socket, limits), connection).run().await;
-    let address = &seat.card.address;
-    if matches!(end, End::Disconnected | End::Reset | End::Quit | End::Killed) {
+    let address = &registration.handle.address;
+    if matches!(
+        end,
+        CloseReason::Disconnected | CloseReason::Reset | CloseReason::Quit | CloseReason::Killed
+    ) {
         tracing::debug!(client = %address, %end, "resp: connection ended");
     } else {
         tracing::info!(client = %address, %end, "resp: connection ended");
     }
-    drop(seat);
+    drop(registration);
     drop(wire);
 }

@@ -10,21 +10,21 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::connection::Connection;
-use super::discovery::serving_within;
+use super::discovery::cached_endpoints;
 use super::server::Shared;
-use super::turn::TimeSlice;
+use super::time_slice::TimeSlice;
 use crate::command::{Command, DatabaseCommand, Operation, Reply, Request};
 use crate::node::{self, RedisEndpoint};
 
 pub(super) const SLOTS: usize = 16_384;
 
 /// For how long the further pages of a SCAN trust the last look at which nodes answer.
-const LOOK_AGE_MAX: Duration = Duration::from_secs(1);
+const PROBE_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The slots of the node at `place` among `count` nodes.
-pub(super) fn range(place: usize, count: usize) -> Range<usize> {
-    let first = |place: usize| SLOTS.saturating_mul(place).checked_div(count).unwrap_or(0);
-    first(place)..first(place.saturating_add(1))
+pub(super) fn range(index: usize, count: usize) -> Range<usize> {
+    let first = |index: usize| SLOTS.saturating_mul(index).checked_div(count).unwrap_or(0);
+    first(index)..first(index.saturating_add(1))
 }
 
 /// The slot of a key: that of what stands between its first braces, if anything does.
@@ -48,28 +48,28 @@ pub(super) fn crc16(bytes: &[u8]) -> u16 {
 
 /// The part of the cluster for which this node answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Share {
+pub(super) struct SlotShare {
     /// The place of this node among those that serve. None if it is not one of them: then the others have all slots.
-    place: Option<usize>,
+    index: Option<usize>,
     count: usize,
 }
 
-impl Share {
-    const ALL: Self = Self { place: Some(0), count: 1 };
+impl SlotShare {
+    const ALL: Self = Self { index: Some(0), count: 1 };
 
-    fn among(endpoints: &[RedisEndpoint]) -> Self {
-        let place = endpoints.iter().position(|endpoint| endpoint.is_own);
-        if endpoints.is_empty() { Self::ALL } else { Self { place, count: endpoints.len() } }
+    fn from_endpoints(endpoints: &[RedisEndpoint]) -> Self {
+        let index = endpoints.iter().position(|endpoint| endpoint.is_own);
+        if endpoints.is_empty() { Self::ALL } else { Self { index, count: endpoints.len() } }
     }
 
     /// The share that CLUSTER SLOTS gives this node now.
-    pub(super) async fn now(shared: &Shared) -> Self {
-        Self::within(shared, Duration::ZERO).await
+    pub(super) async fn current(shared: &Shared) -> Self {
+        Self::cached(shared, Duration::ZERO).await
     }
 
-    async fn within(shared: &Shared, age_max: Duration) -> Self {
+    async fn cached(shared: &Shared, age_max: Duration) -> Self {
         if shared.config.cluster {
-            Self::among(&serving_within(shared, age_max).await)
+            Self::from_endpoints(&cached_endpoints(shared, age_max).await)
         } else {
             Self::ALL
         }
@@ -77,34 +77,34 @@ impl Share {
 
     /// The share as it was last known. Never waits.
     pub(super) fn last(shared: &Shared) -> Self {
-        if shared.config.cluster { Self::among(&shared.look.last()) } else { Self::ALL }
+        if shared.config.cluster { Self::from_endpoints(&shared.probes.last()) } else { Self::ALL }
     }
 
     /// Tells whether the slot of a key or of a channel is one of this node's.
-    pub(super) fn has(self, name: &[u8]) -> bool {
+    pub(super) fn contains(self, name: &[u8]) -> bool {
         self == Self::ALL
-            || self.place.is_some_and(|place| range(place, self.count).contains(&slot(name).into()))
+            || self.index.is_some_and(|index| range(index, self.count).contains(&slot(name).into()))
     }
 
     /// This node's part of a count that has no slots. The parts of all nodes add up to `total`.
     pub(super) fn part(self, total: u64) -> u64 {
-        let part = |place: usize| total.saturating_sub(place as u64).div_ceil(self.count as u64);
-        self.place.map_or(0, part)
+        let part = |index: usize| total.saturating_sub(index as u64).div_ceil(self.count as u64);
+        self.index.map_or(0, part)
     }
 
-    async fn keep(self, keys: &mut Vec<Reply>, turn: &mut TimeSlice) {
+    async fn retain(self, keys: &mut Vec<Reply>, budget: &mut TimeSlice) {
         for (at, key) in std::mem::take(keys).into_iter().enumerate() {
-            if matches!(&key, Reply::Bulk(name) if self.has(name)) {
+            if matches!(&key, Reply::Bulk(name) if self.contains(name)) {
                 keys.push(key);
             }
-            turn.spend(usize::from(at % 16 == 0)).await;
+            budget.spend(usize::from(at % 16 == 0)).await;
         }
     }
 }
 
 /// How the reply of a command is cut down to a share.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Cut {
+enum SlotFilter {
     None,
     Keys,
     Page {
@@ -126,28 +126,28 @@ fn operations(request: &mut Request) -> &mut [Operation] {
 }
 
 /// Gives a cut for each operation of the requests, in their order.
-fn cuts(requests: &mut [Request]) -> Vec<Cut> {
-    let (mut cuts, mut is_settled) = (Vec::new(), true);
+fn plan_filters(requests: &mut [Request]) -> Vec<SlotFilter> {
+    let (mut filters, mut no_later_write) = (Vec::new(), true);
     for request in requests.iter_mut().rev() {
-        let is_alone = matches!(request, Request::One(_));
+        let is_single = matches!(request, Request::One(_));
         for Operation { database, command, .. } in operations(request).iter_mut().rev() {
-            is_settled &= !command.is_write();
-            cuts.push(if let Command::Database(DatabaseCommand::Scan { page, .. }) = command {
-                Cut::Page { is_first: page.cursor == 0 }
+            no_later_write &= !command.is_write();
+            filters.push(if let Command::Database(DatabaseCommand::Scan { page, .. }) = command {
+                SlotFilter::Page { is_first: page.cursor == 0 }
             } else if matches!(command, Command::Database(DatabaseCommand::Keys { .. })) {
-                Cut::Keys
+                SlotFilter::Keys
             } else if !matches!(command, Command::Database(DatabaseCommand::Size)) {
-                Cut::None
-            } else if is_alone && is_settled {
-                Cut::Size { database: *database }
+                SlotFilter::None
+            } else if is_single && no_later_write {
+                SlotFilter::Size { database: *database }
             } else {
                 *command = Command::Database(DatabaseCommand::Keys { pattern: Bytes::from("*") });
-                Cut::ListedSize
+                SlotFilter::ListedSize
             });
         }
     }
-    cuts.reverse();
-    cuts
+    filters.reverse();
+    filters
 }
 
 impl Connection {
@@ -174,48 +174,54 @@ impl Connection {
         &mut self,
         mut requests: Vec<Request>,
     ) -> Vec<Result<Reply, node::Error>> {
-        let cuts = cuts(&mut requests);
-        if cuts.iter().all(|cut| *cut == Cut::None) {
+        let filters = plan_filters(&mut requests);
+        if filters.iter().all(|filter| *filter == SlotFilter::None) {
             return self.execute_for_user(requests).await;
         }
         let shape =
             |request: &mut Request| (matches!(request, Request::One(_)), operations(request).len());
         let shapes: Vec<_> = requests.iter_mut().map(shape).collect();
         let mut replies = self.execute_for_user(requests).await;
-        let goes_on =
-            cuts.iter().all(|cut| matches!(cut, Cut::None | Cut::Page { is_first: false }));
-        let age_max = if goes_on { LOOK_AGE_MAX } else { Duration::ZERO };
-        let share = Share::within(&self.shared, age_max).await;
-        let mut rest = cuts.as_slice();
-        for (reply, (is_alone, count)) in replies.iter_mut().zip(shapes) {
-            let cuts = rest.split_off(..count).unwrap_or_default();
+        let continues_scan = filters.iter().all(|filter| {
+            matches!(filter, SlotFilter::None | SlotFilter::Page { is_first: false })
+        });
+        let age_max = if continues_scan { PROBE_AGE_MAX } else { Duration::ZERO };
+        let share = SlotShare::cached(&self.shared, age_max).await;
+        let mut rest = filters.as_slice();
+        for (reply, (is_single, count)) in replies.iter_mut().zip(shapes) {
+            let filters = rest.split_off(..count).unwrap_or_default();
             let items = match reply {
-                Ok(reply) if is_alone => std::slice::from_mut(reply),
+                Ok(reply) if is_single => std::slice::from_mut(reply),
                 Ok(Reply::Array(items)) => items.as_mut_slice(),
                 Ok(_) | Err(_) => continue,
             };
-            for (item, cut) in items.iter_mut().zip(cuts) {
-                self.cut(item, *cut, share).await;
+            for (item, filter) in items.iter_mut().zip(filters) {
+                self.apply_filter(item, *filter, share).await;
             }
         }
         replies
     }
 
-    async fn cut(&mut self, reply: &mut Reply, cut: Cut, share: Share) {
-        match (cut, &mut *reply) {
-            (Cut::Keys, Reply::Array(keys)) => share.keep(keys, &mut self.turn).await,
-            (Cut::Page { .. }, Reply::Array(page)) => {
+    async fn apply_filter(
+        &mut self,
+        reply: &mut Reply,
+        apply_filter: SlotFilter,
+        share: SlotShare,
+    ) {
+        match (apply_filter, &mut *reply) {
+            (SlotFilter::Keys, Reply::Array(keys)) => share.retain(keys, &mut self.budget).await,
+            (SlotFilter::Page { .. }, Reply::Array(page)) => {
                 if let [_, Reply::Array(keys)] = page.as_mut_slice() {
-                    share.keep(keys, &mut self.turn).await;
+                    share.retain(keys, &mut self.budget).await;
                 }
             }
-            (Cut::ListedSize, Reply::Array(keys)) => {
-                share.keep(keys, &mut self.turn).await;
+            (SlotFilter::ListedSize, Reply::Array(keys)) => {
+                share.retain(keys, &mut self.budget).await;
                 *reply = Reply::count(keys.len());
             }
-            (Cut::Size { database }, Reply::Integer(_)) if share != Share::ALL => {
+            (SlotFilter::Size { database }, Reply::Integer(_)) if share != SlotShare::ALL => {
                 let state = self.shared.backend.snapshot();
-                let count = move || state.keys(database).filter(|key| share.has(key)).count();
+                let count = move || state.keys(database).filter(|key| share.contains(key)).count();
                 let stopping =
                     |_| Reply::Error(crate::command::Error::text("ERR the server is stopping"));
                 *reply =

@@ -1,6 +1,6 @@
 //! SLOWLOG: the commands that took long on this node.
 //!
-//! `drive.rs` measures the time, which includes consensus. Invariant: there are at most
+//! `driver.rs` measures the time, which includes consensus. Invariant: there are at most
 //! `slowlog-max-len` entries, and each holds only a short excerpt of its command.
 
 use std::collections::VecDeque;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::registry::Card;
+use super::registry::ClientHandle;
 use crate::time::Timestamp;
 
 /// How many arguments of a command are kept, and how many bytes of each. Source: Redis 7.2, `SLOWLOG_ENTRY_MAX_ARGC`.
@@ -26,7 +26,7 @@ pub(super) struct Entry {
     pub(super) id: u64,
     /// When it was done.
     pub(super) at: Timestamp,
-    pub(super) took: Duration,
+    pub(super) duration: Duration,
     pub(super) words: Vec<Bytes>,
     pub(super) client: String,
     pub(super) name: String,
@@ -34,14 +34,14 @@ pub(super) struct Entry {
 
 /// The beginning of a command, kept until it is known how long it takes.
 #[derive(Debug, Default)]
-pub(super) struct First {
+pub(super) struct CommandExcerpt {
     words: Vec<Bytes>,
     /// How many words the command has.
     count: usize,
 }
 
-impl First {
-    pub(super) fn keep(&mut self, words: &[Bytes]) {
+impl CommandExcerpt {
+    pub(super) fn set(&mut self, words: &[Bytes]) {
         self.words = words.iter().take(WORDS_MAX).cloned().collect();
         self.count = words.len();
     }
@@ -52,7 +52,7 @@ impl First {
 pub(super) struct SlowLog {
     /// From how many microseconds on a command is slow; none is if that is negative.
     slower_than: AtomicI64,
-    kept: Mutex<RecentEntries>,
+    recent: Mutex<RecentEntries>,
 }
 
 #[derive(Debug)]
@@ -60,14 +60,14 @@ struct RecentEntries {
     /// The newest first.
     entries: VecDeque<Entry>,
     entries_max: usize,
-    next: u64,
+    next_id: u64,
 }
 
 impl Default for SlowLog {
     /// As in Redis.
     fn default() -> Self {
-        let kept = RecentEntries { entries: VecDeque::new(), entries_max: 128, next: 0 };
-        Self { slower_than: AtomicI64::new(10_000), kept: Mutex::new(kept) }
+        let recent = RecentEntries { entries: VecDeque::new(), entries_max: 128, next_id: 0 };
+        Self { slower_than: AtomicI64::new(10_000), recent: Mutex::new(recent) }
     }
 }
 
@@ -81,59 +81,59 @@ impl SlowLog {
     }
 
     pub(super) fn entries_max(&self) -> usize {
-        self.kept.lock().entries_max
+        self.recent.lock().entries_max
     }
 
     /// Keeps no more than so many entries from now on.
     pub(super) fn set_entries_max(&self, entries_max: usize) {
-        let mut kept = self.kept.lock();
-        kept.entries_max = entries_max.min(ENTRIES_MAX);
-        let entries_max = kept.entries_max;
-        kept.entries.truncate(entries_max);
+        let mut recent = self.recent.lock();
+        recent.entries_max = entries_max.min(ENTRIES_MAX);
+        let entries_max = recent.entries_max;
+        recent.entries.truncate(entries_max);
     }
 
     /// Tells whether a command that took so long is to be noted.
-    pub(super) fn is_slow(&self, took: Duration) -> bool {
-        u128::try_from(self.slower_than()).is_ok_and(|micros| took.as_micros() >= micros)
+    pub(super) fn is_slow(&self, duration: Duration) -> bool {
+        u128::try_from(self.slower_than()).is_ok_and(|micros| duration.as_micros() >= micros)
     }
 
     /// Notes a command; `more` came with it.
-    pub(super) fn note(
+    pub(super) fn record(
         &self,
         at: Timestamp,
-        took: Duration,
-        first: &First,
+        duration: Duration,
+        first: &CommandExcerpt,
         more: usize,
-        card: &Card,
+        handle: &ClientHandle,
     ) {
-        let mut words = told(&first.words, first.count, WORDS_MAX, BYTES_MAX);
+        let mut words = abbreviate(&first.words, first.count, WORDS_MAX, BYTES_MAX);
         if more > 0 {
             words.push(format!("... ({more} more commands)").into());
         }
-        let (client, name) = (card.address.to_string(), card.facts().name);
-        let mut kept = self.kept.lock();
-        let (id, entries_max) = (kept.next, kept.entries_max);
-        kept.next = kept.next.saturating_add(1);
-        kept.entries.push_front(Entry { id, at, took, words, client, name });
-        kept.entries.truncate(entries_max);
+        let (client, name) = (handle.address.to_string(), handle.info().name);
+        let mut recent = self.recent.lock();
+        let (id, entries_max) = (recent.next_id, recent.entries_max);
+        recent.next_id = recent.next_id.saturating_add(1);
+        recent.entries.push_front(Entry { id, at, duration, words, client, name });
+        recent.entries.truncate(entries_max);
     }
 
     pub(super) fn len(&self) -> usize {
-        self.kept.lock().entries.len()
+        self.recent.lock().entries.len()
     }
 
     /// The newest entries, that one first.
     pub(super) fn latest(&self, count: usize) -> Vec<Entry> {
-        self.kept.lock().entries.iter().take(count).cloned().collect()
+        self.recent.lock().entries.iter().take(count).cloned().collect()
     }
 
     pub(super) fn reset(&self) {
-        self.kept.lock().entries.clear();
+        self.recent.lock().entries.clear();
     }
 }
 
 /// Some words of a request of `count` words and some bytes of each, as copies, with what is left out. Source: Redis 7.2, `slowlogCreateEntry`.
-pub(super) fn told(
+pub(super) fn abbreviate(
     words: &[Bytes],
     count: usize,
     words_max: usize,
@@ -142,17 +142,17 @@ pub(super) fn told(
     let left_out = count.saturating_sub(words_max);
     let shown = if left_out > 0 { words_max.saturating_sub(1) } else { words.len() };
     let word = |word: &Bytes| match word.get(..bytes_max) {
-        Some(begin) if word.len() > bytes_max => {
+        Some(prefix) if word.len() > bytes_max => {
             let more = format!("... ({} more bytes)", word.len().saturating_sub(bytes_max));
-            [begin, more.as_bytes()].concat().into()
+            [prefix, more.as_bytes()].concat().into()
         }
         _ => Bytes::copy_from_slice(word),
     };
-    let mut told: Vec<_> = words.iter().take(shown).map(word).collect();
+    let mut excerpt: Vec<_> = words.iter().take(shown).map(word).collect();
     if left_out > 0 {
-        told.push(format!("... ({} more arguments)", left_out.saturating_add(1)).into());
+        excerpt.push(format!("... ({} more arguments)", left_out.saturating_add(1)).into());
     }
-    told
+    excerpt
 }
 
 #[cfg(test)]
@@ -162,9 +162,9 @@ mod tests {
     #[test]
     fn long_requests_are_cut_as_in_redis() {
         let words = vec![Bytes::from(vec![b'x'; 130]); 40];
-        let told = told(&words, words.len(), WORDS_MAX, BYTES_MAX);
-        assert_eq!(told.len(), WORDS_MAX);
-        assert!(told[0].ends_with(b"x... (2 more bytes)"));
-        assert_eq!(told[31], "... (9 more arguments)");
+        let excerpt = abbreviate(&words, words.len(), WORDS_MAX, BYTES_MAX);
+        assert_eq!(excerpt.len(), WORDS_MAX);
+        assert!(excerpt[0].ends_with(b"x... (2 more bytes)"));
+        assert_eq!(excerpt[31], "... (9 more arguments)");
     }
 }

@@ -12,7 +12,7 @@ use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 
 use super::unix::UnixStream;
-use crate::transport::port_tls::Records;
+use crate::transport::port_tls::RecordLayer;
 
 /// One end of a connection, as CLIENT LIST shows it.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ impl fmt::Display for Address {
 
 pub(super) enum Socket {
     Tcp(TcpStream),
-    Tls(TcpStream, Box<Records>),
+    Tls(TcpStream, Box<RecordLayer>),
     Unix(UnixStream),
 }
 
@@ -66,7 +66,7 @@ impl Socket {
 
     /// Cancel safety: safe.
     pub(super) async fn ready(&self, interest: Interest) -> io::Result<Ready> {
-        if matches!(self, Self::Tls(_, records) if records.is_flooded()) {
+        if matches!(self, Self::Tls(_, records) if records.should_yield()) {
             tokio::task::yield_now().await;
         }
         match self {

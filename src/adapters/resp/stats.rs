@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::command::table;
-use crate::keyspace::Tally;
+use crate::keyspace::KeyStats;
 
 /// How many kinds of errors are told apart, as in Redis, and how long the name of one may be. Scripts can invent them.
 const CODES_MAX: usize = 128;
@@ -34,7 +34,7 @@ impl Counter {
 
 /// A counter that also knows its growth within the last full second.
 #[derive(Debug, Default)]
-pub(super) struct Flow {
+pub(super) struct RateCounter {
     pub(super) total: Counter,
     sampled: Counter,
     pub(super) per_second: Counter,
@@ -42,7 +42,7 @@ pub(super) struct Flow {
 
 /// The figures of one command.
 #[derive(Debug, Default)]
-pub(super) struct Calls {
+pub(super) struct CommandStats {
     pub(super) calls: Counter,
     pub(super) nanos: Counter,
     /// Refused before they ran; these are not among `calls`.
@@ -51,7 +51,7 @@ pub(super) struct Calls {
     pub(super) failed: Counter,
 }
 
-impl Calls {
+impl CommandStats {
     pub(super) fn add_time(&self, took: Duration) {
         self.nanos.add(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
     }
@@ -63,17 +63,17 @@ pub(super) struct Stats {
     pub(super) connections: Counter,
     /// Connections turned away because there were too many.
     pub(super) rejected: Counter,
-    pub(super) commands: Flow,
+    pub(super) commands: RateCounter,
     /// Bytes of the protocol, without those of TLS.
-    pub(super) input: Flow,
-    pub(super) output: Flow,
+    pub(super) input: RateCounter,
+    pub(super) output: RateCounter,
     pub(super) reads: Counter,
     pub(super) writes: Counter,
     pub(super) errors: Counter,
     by_code: Mutex<BTreeMap<String, u64>>,
-    by_command: hashbrown::HashMap<&'static str, Calls>,
+    by_command: hashbrown::HashMap<&'static str, CommandStats>,
     /// The node's counts at the last reset.
-    tally_before: Mutex<Tally>,
+    baseline: Mutex<KeyStats>,
 }
 
 impl Default for Stats {
@@ -81,15 +81,17 @@ impl Default for Stats {
         Self {
             connections: Counter::default(),
             rejected: Counter::default(),
-            commands: Flow::default(),
-            input: Flow::default(),
-            output: Flow::default(),
+            commands: RateCounter::default(),
+            input: RateCounter::default(),
+            output: RateCounter::default(),
             reads: Counter::default(),
             writes: Counter::default(),
             errors: Counter::default(),
             by_code: Mutex::default(),
-            by_command: table::everything().map(|spec| (spec.name, Calls::default())).collect(),
-            tally_before: Mutex::default(),
+            by_command: table::everything()
+                .map(|spec| (spec.name, CommandStats::default()))
+                .collect(),
+            baseline: Mutex::default(),
         }
     }
 }
@@ -110,7 +112,7 @@ impl Stats {
     }
 
     /// Changes the figures of a command, if there is one of that name.
-    pub(super) fn count(&self, name: &str, count: impl FnOnce(&Calls)) {
+    pub(super) fn count(&self, name: &str, count: impl FnOnce(&CommandStats)) {
         if let Some(calls) = self.by_command.get(name) {
             count(calls);
         }
@@ -136,16 +138,16 @@ impl Stats {
     }
 
     /// The commands that were used, in the order of their names.
-    pub(super) fn used_commands(&self) -> impl Iterator<Item = (&'static str, &Calls)> {
+    pub(super) fn used_commands(&self) -> impl Iterator<Item = (&'static str, &CommandStats)> {
         let all =
             table::everything().filter_map(|it| Some((it.name, self.by_command.get(it.name)?)));
         all.filter(|(_, it)| it.calls.get() > 0 || it.rejected.get() > 0)
     }
 
     /// The part of the node's counts that came since the last reset.
-    pub(super) fn since_reset(&self, now: Tally) -> Tally {
-        let before = *self.tally_before.lock();
-        Tally {
+    pub(super) fn since_reset(&self, now: KeyStats) -> KeyStats {
+        let before = *self.baseline.lock();
+        KeyStats {
             hits: now.hits.saturating_sub(before.hits),
             misses: now.misses.saturating_sub(before.misses),
             expired: now.expired.saturating_sub(before.expired),
@@ -161,7 +163,7 @@ impl Stats {
     }
 
     /// Starts anew. `tally` has the node's counts.
-    pub(super) fn reset(&self, tally: Tally) {
+    pub(super) fn reset(&self, tally: KeyStats) {
         let flows = [&self.commands, &self.input, &self.output];
         let flows = flows.into_iter().flat_map(|flow| [&flow.total, &flow.sampled]);
         let calls = self.by_command.values();
@@ -171,7 +173,7 @@ impl Stats {
             counter.replace(0);
         }
         self.by_code.lock().clear();
-        *self.tally_before.lock() = tally;
+        *self.baseline.lock() = tally;
     }
 }
 

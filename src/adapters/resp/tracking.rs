@@ -13,15 +13,15 @@ use tokio::time::sleep;
 
 use super::admit::Route;
 use super::connection::Connection;
-use super::drive::{Driver, End, OUTPUT_HIGH};
+use super::driver::{CloseReason, Driver, OUTPUT_HIGH_WATER};
 use super::registry::Registry;
 use crate::command::{Request, table};
-use crate::consensus::{Inbox, Invalid, Tracker};
+use crate::consensus::{Inbox, Invalidations, Tracker};
 use crate::resp::{Encoder, Version};
 
 /// How long a command may hold up the message that the node has lost the leader. The connection is closed then, which tells the
 /// client the same.
-const CUT_OFF_GRACE: Duration = Duration::from_millis(500);
+const LEADER_LOSS_GRACE: Duration = Duration::from_millis(500);
 
 /// Which keys a connection is told of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,7 +112,7 @@ impl Tracking {
     }
 
     /// Makes the client keep nothing of what it reads now, because a Redis answers it, whose writes arrive here later or never.
-    pub(super) fn distrust(&mut self) {
+    pub(super) fn invalidate_all(&mut self) {
         self.keys.clear();
         self.tracker.inbox.put_all();
     }
@@ -121,14 +121,14 @@ impl Tracking {
     fn redirect(&mut self) -> Option<u64> {
         let id = self.options.redirect?;
         let invalid = self.tracker.inbox.take()?;
-        let Some(card) = self.registry.find(id) else {
+        let Some(target) = self.registry.find(id) else {
             self.is_broken = true;
             return Some(id);
         };
         if invalid.is_all {
-            card.invalidations.put_all();
+            target.invalidations.put_all();
         }
-        invalid.keys.iter().for_each(|key| card.invalidations.put(key));
+        invalid.keys.iter().for_each(|key| target.invalidations.put(key));
         None
     }
 }
@@ -159,34 +159,35 @@ fn write(to: &mut Encoder<'_>, keys: &[Bytes]) {
 impl Connection {
     /// Writes the invalidations for this connection; no request is half answered now. Tells whether one was of everything.
     fn push_invalidations(&mut self) -> bool {
-        if self.out.len() >= OUTPUT_HIGH {
+        if self.out.len() >= OUTPUT_HIGH_WATER {
             return false;
         }
-        let own = self.tracking.as_ref().filter(|it| it.options.redirect.is_none());
-        let is_broadcast = own.is_some_and(|it| it.options.mode == Mode::Broadcast);
+        let direct = self.tracking.as_ref().filter(|it| it.options.redirect.is_none());
+        let is_broadcast = direct.is_some_and(|it| it.options.mode == Mode::Broadcast);
         // As in Redis, RESP2 has them only as messages of a subscriber, which another connection redirects to it.
-        let own = own.and_then(|it| it.tracker.inbox.take());
-        let own = own.filter(|_| self.version == Version::Resp3);
-        let others = self.card.invalidations.take();
-        let others = others.filter(|_| self.version == Version::Resp3 || self.listening.is_any());
-        let mut is_any_all = false;
-        for Invalid { keys, is_all, .. } in own.into_iter().chain(others) {
+        let direct = direct.and_then(|it| it.tracker.inbox.take());
+        let direct = direct.filter(|_| self.version == Version::Resp3);
+        let redirected = self.handle.invalidations.take();
+        let redirected =
+            redirected.filter(|_| self.version == Version::Resp3 || self.pubsub.is_active());
+        let mut invalidated_all = false;
+        for Invalidations { keys, is_all, .. } in direct.into_iter().chain(redirected) {
             let (keys, mut to) = (Vec::from_iter(keys), self.reply());
             if is_all || is_broadcast {
                 write(&mut to, &keys);
             } else {
                 keys.chunks(1).for_each(|key| write(&mut to, key));
             }
-            is_any_all |= is_all;
+            invalidated_all |= is_all;
         }
-        is_any_all
+        invalidated_all
     }
 
     /// Passes invalidations on to another connection. The replies before them were given to the socket.
     pub(super) fn redirect_invalidations(&mut self) {
         if let Some(id) = self.tracking.as_mut().and_then(|it| it.redirect())
             && self.version == Version::Resp3
-            && self.out.len() < OUTPUT_HIGH
+            && self.out.len() < OUTPUT_HIGH_WATER
         {
             let mut to = self.reply();
             to.push(2);
@@ -208,12 +209,16 @@ pub(super) async fn invalidated(tracking: Option<&Tracking>, redirected: &Inbox)
 
 impl Driver {
     /// Notes the keys that a command is about to read.
-    pub(super) async fn note_reads(&mut self, route: Route, words: &[Bytes]) -> Result<(), End> {
+    pub(super) async fn record_reads(
+        &mut self,
+        route: Route,
+        words: &[Bytes],
+    ) -> Result<(), CloseReason> {
         if !self.batch.drafts.is_empty() && matches!(route, Route::Keyspace(_)) {
             // Else a script would do this behind the note, and before its own execution.
             self.flush().await?;
         }
-        let is_queued = self.connection.queues(route);
+        let is_queued = self.connection.should_queue(route);
         let is_refused = self.connection.transaction.as_ref().is_some_and(|it| it.is_refused());
         let Some(tracking) = &mut self.connection.tracking else { return Ok(()) };
         let keys = tracking.keys_of(route, words, is_queued);
@@ -227,7 +232,7 @@ impl Driver {
     }
 
     /// Invalidates the keys that the last command has read without tracking.
-    pub(super) async fn invalidate_untracked(&mut self) -> Result<(), End> {
+    pub(super) async fn invalidate_untracked(&mut self) -> Result<(), CloseReason> {
         self.flush().await?;
         if let Some(tracking) = &mut self.connection.tracking {
             let keys = std::mem::take(&mut tracking.untracked);
@@ -237,7 +242,7 @@ impl Driver {
     }
 
     /// Writes the invalidations that are here; no request is half answered now.
-    pub(super) fn push_invalidations(&mut self) -> Result<(), End> {
+    pub(super) fn push_invalidations(&mut self) -> Result<(), CloseReason> {
         let connection = &mut self.connection;
         if let Some(tracking) = &mut connection.tracking
             && connection.transaction.is_none()
@@ -255,11 +260,11 @@ impl Driver {
     }
 
     /// Runs all requests that are here, unless they keep the client from learning that the node has lost the leader.
-    pub(super) async fn process_tracked(&mut self, inbox: Arc<Inbox>) -> Result<(), End> {
-        let untold = async {
+    pub(super) async fn process_tracked(&mut self, inbox: Arc<Inbox>) -> Result<(), CloseReason> {
+        let notice_overdue = async {
             loop {
                 inbox.cut_off().await;
-                sleep(CUT_OFF_GRACE).await;
+                sleep(LEADER_LOSS_GRACE).await;
                 if inbox.is_cut_off() {
                     return;
                 }
@@ -268,7 +273,7 @@ impl Driver {
         tokio::select! {
             biased;
             done = self.process() => done,
-            () = untold => Err(End::CutOff),
+            () = notice_overdue => Err(CloseReason::LeaderLost),
         }
     }
 }

@@ -6,9 +6,9 @@
 use bytes::Bytes;
 
 use super::backend::Backend;
-use super::binding::{Binder, choice};
-use super::commands::{Row, Run};
-use crate::bridge::Verbatim;
+use super::binding::{Binder, parse_bind};
+use super::commands::{Handler, PortCommand};
+use crate::bridge::RawCommand;
 use crate::command::arguments::parse_integer;
 use crate::command::entry::DATABASES;
 use crate::command::reply::Message;
@@ -18,7 +18,7 @@ use crate::pubsub::{Draft, Kind};
 /// The commands since MULTI.
 #[derive(Default)]
 pub(super) struct Transaction {
-    queued: Vec<Queued>,
+    queued: Vec<QueuedCommand>,
     /// The words of each, for the case that the user changes before they run.
     pub(super) words: Vec<Vec<Bytes>>,
     bytes: usize,
@@ -27,17 +27,17 @@ pub(super) struct Transaction {
 }
 
 /// One queued command.
-pub(super) enum Queued {
+pub(super) enum QueuedCommand {
     /// For the node, or for the Redis behind its bridge.
-    Command(Command, Option<Verbatim>),
+    Command(Command, Option<RawCommand>),
     /// Its words do not fit, which EXEC tells in its place.
     Refused(Error),
     /// For the port.
-    Port(&'static Row, Vec<Bytes>),
+    Port(&'static PortCommand, Vec<Bytes>),
     /// A message for the transaction's log entry.
     Message(Draft),
     /// A `RESTORE` of this key with a mistake; see `restore.rs`.
-    Restore(Bytes, Error, Option<Verbatim>),
+    Restore(Bytes, Error, Option<RawCommand>),
 }
 
 /// What stands in one place of EXEC's array.
@@ -51,7 +51,7 @@ pub(super) enum Slot {
     /// An error.
     Refused(Error),
     /// What the port answers.
-    Port(&'static Row, Vec<Bytes>),
+    Port(&'static PortCommand, Vec<Bytes>),
 }
 
 /// The most that may be queued.
@@ -63,7 +63,7 @@ pub(super) struct Limits {
 
 impl Transaction {
     /// One whose commands were within the limits before.
-    pub(super) fn of(queued: Vec<Queued>, words: Vec<Vec<Bytes>>) -> Self {
+    pub(super) fn from_parts(queued: Vec<QueuedCommand>, words: Vec<Vec<Bytes>>) -> Self {
         Self { queued, words, ..Self::default() }
     }
 
@@ -74,10 +74,10 @@ impl Transaction {
     /// Tells whether any of its commands writes or publishes.
     pub(super) fn writes(&self) -> bool {
         self.queued.iter().any(|queued| match queued {
-            Queued::Command(command, _) => command.is_write(),
-            Queued::Refused(_) | Queued::Restore(..) => false,
-            Queued::Message(_) => true,
-            Queued::Port(row, _) => matches!(row.name, "publish" | "spublish"),
+            QueuedCommand::Command(command, _) => command.is_write(),
+            QueuedCommand::Refused(_) | QueuedCommand::Restore(..) => false,
+            QueuedCommand::Message(_) => true,
+            QueuedCommand::Port(row, _) => matches!(row.name, "publish" | "spublish"),
         })
     }
 
@@ -87,10 +87,14 @@ impl Transaction {
         let (mut is_logged, mut publishes) = (is_watched, false);
         for queued in &self.queued {
             match queued {
-                Queued::Command(command, _) => is_logged |= command.is_write(),
-                Queued::Port(row, _) if row.name.ends_with("subscribe") => return Vec::new(),
-                Queued::Port(row, _) => publishes |= matches!(row.run, Run::Publish(_)),
-                Queued::Refused(_) | Queued::Message(_) | Queued::Restore(..) => {}
+                QueuedCommand::Command(command, _) => is_logged |= command.is_write(),
+                QueuedCommand::Port(row, _) if row.name.ends_with("subscribe") => {
+                    return Vec::new();
+                }
+                QueuedCommand::Port(row, _) => publishes |= matches!(row.run, Handler::Publish(_)),
+                QueuedCommand::Refused(_)
+                | QueuedCommand::Message(_)
+                | QueuedCommand::Restore(..) => {}
             }
         }
         let mut drafts = Vec::new();
@@ -98,7 +102,8 @@ impl Transaction {
             return drafts;
         }
         for queued in &mut self.queued {
-            if let Queued::Port(Row { run: Run::Publish(kind), .. }, words) = queued
+            if let QueuedCommand::Port(PortCommand { run: Handler::Publish(kind), .. }, words) =
+                queued
                 && let [_, channel, payload] = &words[..]
             {
                 let draft =
@@ -106,9 +111,11 @@ impl Transaction {
                 *queued = match backend.check_message(&draft) {
                     Ok(()) => {
                         drafts.push(draft.clone());
-                        Queued::Message(draft)
+                        QueuedCommand::Message(draft)
                     }
-                    Err(error) => Queued::Refused(Error::Text(format!("ERR {error}").into())),
+                    Err(error) => {
+                        QueuedCommand::Refused(Error::Text(format!("ERR {error}").into()))
+                    }
                 };
             }
         }
@@ -130,7 +137,7 @@ impl Transaction {
     /// With the text for the client when there is too much; EXEC is then refused.
     pub(super) fn push(
         &mut self,
-        queued: Queued,
+        queued: QueuedCommand,
         bytes: usize,
         limits: Limits,
     ) -> Result<(), String> {
@@ -165,41 +172,41 @@ impl Transaction {
         watched: Vec<Watched>,
         mut database: u8,
         binder: &Binder,
-    ) -> (Vec<Slot>, Option<Request>, Vec<Verbatim>) {
+    ) -> (Vec<Slot>, Option<Request>, Vec<RawCommand>) {
         let (mut operations, mut verbatim) = (Vec::new(), Vec::new());
-        let mut chosen = binder.chosen;
+        let mut bind_to = binder.bind_to;
         let slots = self
             .queued
             .into_iter()
             .map(|queued| match queued {
-                Queued::Command(command, sent) => {
-                    match binder.operation_as(chosen, database, command) {
+                QueuedCommand::Command(command, raw) => {
+                    match binder.operation_as(bind_to, database, command) {
                         Ok(operation) => {
                             operations.push(operation);
-                            verbatim.extend(sent.map(|sent| Verbatim { database, ..sent }));
+                            verbatim.extend(raw.map(|raw| RawCommand { database, ..raw }));
                             Slot::Node
                         }
                         Err(error) => Slot::Refused(error),
                     }
                 }
-                Queued::Refused(error) => Slot::Refused(error),
-                Queued::Restore(key, mistake, sent) => {
-                    operations.push(Operation::new(database, super::restore::question(key)));
-                    verbatim.extend(sent.map(|sent| Verbatim { database, ..sent }));
-                    Slot::Restore(mistake)
+                QueuedCommand::Refused(error) => Slot::Refused(error),
+                QueuedCommand::Restore(key, error, raw) => {
+                    operations.push(Operation::new(database, super::restore::probe(key)));
+                    verbatim.extend(raw.map(|raw| RawCommand { database, ..raw }));
+                    Slot::Restore(error)
                 }
-                Queued::Message(Draft { kind, channel, payload }) => {
+                QueuedCommand::Message(Draft { kind, channel, payload }) => {
                     let message = Message { is_sharded: kind == Kind::Sharded, channel, payload };
                     let command = Command::Publish(PublishCommand::Send(message));
                     operations.push(Operation::new(database, command));
                     Slot::Count
                 }
-                Queued::Port(row, words) => {
+                QueuedCommand::Port(row, words) => {
                     // A SELECT or QUORATE.BIND in between counts for what follows it.
                     if row.name == "select" {
-                        database = selected(&words).unwrap_or(database);
+                        database = parse_database(&words).unwrap_or(database);
                     } else if row.name == "quorate.bind" {
-                        chosen = choice(&words).unwrap_or(chosen);
+                        bind_to = parse_bind(&words).unwrap_or(bind_to);
                     }
                     Slot::Port(row, words)
                 }
@@ -212,7 +219,7 @@ impl Transaction {
 }
 
 /// The database that a SELECT asks for, if there is one of that number.
-pub(super) fn selected(words: &[Bytes]) -> Option<u8> {
+pub(super) fn parse_database(words: &[Bytes]) -> Option<u8> {
     let number = parse_integer(words.get(1)?)?;
     u8::try_from(number).ok().filter(|database| *database < DATABASES)
 }

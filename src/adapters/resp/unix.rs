@@ -67,7 +67,7 @@ mod present {
         fn drop(&mut self) {
             if fs::metadata(&self.path).is_ok_and(|file| file.ino() == self.inode) {
                 // The next start replaces a file that stays.
-                let _stays = fs::remove_file(&self.path);
+                let _removed = fs::remove_file(&self.path);
             }
         }
     }

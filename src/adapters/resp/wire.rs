@@ -10,8 +10,8 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::Interest;
 use tokio::time::Instant;
 
-use super::drive::End;
-use super::output::{Output, give_back_if_large};
+use super::driver::CloseReason;
+use super::output::{Output, free_if_large};
 use super::socket::Socket;
 use crate::resp::{Decoder, Limits, ProtocolError};
 
@@ -23,7 +23,7 @@ const READ_MAX: usize = 64 * 1024;
 const WRITE_MAX: usize = 64 * 1024;
 
 /// For how long a connection keeps buffers that have grown beyond [`READ_MIN`].
-const BUFFERS_KEPT: Duration = Duration::from_secs(1);
+const SHRINK_DELAY: Duration = Duration::from_secs(1);
 
 /// A socket and its read buffer.
 pub(super) struct Wire {
@@ -63,13 +63,13 @@ impl Wire {
     }
 
     /// How many bytes have arrived and are no request yet.
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn buffered_len(&self) -> usize {
         self.input.len()
     }
 
     /// Writes what the client takes now of `out`, but no more than a part; gives how many bytes.
-    pub(super) fn write(&mut self, out: &mut Output) -> Result<usize, End> {
-        self.note_buffered(out.len());
+    pub(super) fn write(&mut self, out: &mut Output) -> Result<usize, CloseReason> {
+        self.schedule_shrink(out.len());
         let mut written = 0usize;
         while written < WRITE_MAX {
             let chunk = out.chunk();
@@ -78,7 +78,7 @@ impl Wire {
                 break;
             }
             match self.stream.try_write(chunk) {
-                Ok(0) => return Err(End::Disconnected),
+                Ok(0) => return Err(CloseReason::Disconnected),
                 Ok(count) => {
                     out.advance(count);
                     written = written.saturating_add(count);
@@ -88,15 +88,15 @@ impl Wire {
                     self.stalled_since.get_or_insert_with(Instant::now);
                     break;
                 }
-                Err(error) => return Err(lost(error)),
+                Err(error) => return Err(close_reason(error)),
             }
         }
         Ok(written)
     }
 
-    fn note_buffered(&mut self, bytes: usize) {
+    fn schedule_shrink(&mut self, bytes: usize) {
         if bytes >= READ_MIN && self.shrink_at.is_none() {
-            self.shrink_at = Instant::now().checked_add(BUFFERS_KEPT);
+            self.shrink_at = Instant::now().checked_add(SHRINK_DELAY);
         }
     }
 
@@ -125,29 +125,33 @@ impl Wire {
     /// Waits until there is something to read, if asked to, or until `out` can be written; then reads and writes what goes.
     ///
     /// Cancel safety: safe; bytes are moved only when it returns.
-    pub(super) async fn ready(&self, reads: bool, writes: bool) -> Result<tokio::io::Ready, End> {
+    pub(super) async fn ready(
+        &self,
+        reads: bool,
+        writes: bool,
+    ) -> Result<tokio::io::Ready, CloseReason> {
         let interest = match (reads, writes) {
             (true, true) => Interest::READABLE | Interest::WRITABLE,
             (true, false) => Interest::READABLE,
             (false, true) => Interest::WRITABLE,
             (false, false) => return std::future::pending().await,
         };
-        self.stream.ready(interest).await.map_err(lost)
+        self.stream.ready(interest).await.map_err(close_reason)
     }
 
     /// Makes space for the next read. The buffer of a large argument becomes the stored value, so it grows no further than that.
     fn make_space(&mut self) {
-        let held = self.input.len();
-        match self.decoder.awaited().filter(|whole| *whole > held) {
-            Some(_) if self.input.capacity() > held => {}
-            Some(whole) => {
+        let buffered = self.input.len();
+        match self.decoder.pending_bulk_len().filter(|total| *total > buffered) {
+            Some(_) if self.input.capacity() > buffered => {}
+            Some(total) => {
                 let mut bytes = Vec::from(std::mem::take(&mut self.input));
-                bytes.reserve_exact(whole.saturating_sub(held).min(held.max(READ_MAX)));
+                bytes.reserve_exact(total.saturating_sub(buffered).min(buffered.max(READ_MAX)));
                 self.input = Bytes::from(bytes).into();
             }
             None => {
-                if held == 0 {
-                    give_back_if_large(&mut self.input);
+                if buffered == 0 {
+                    free_if_large(&mut self.input);
                 }
                 self.input.reserve(self.read_next);
             }
@@ -155,26 +159,26 @@ impl Wire {
     }
 
     /// Reads once; gives how many bytes came.
-    pub(super) fn read(&mut self) -> Result<usize, End> {
+    pub(super) fn read(&mut self) -> Result<usize, CloseReason> {
         self.make_space();
         // A buffer that has held a large value has more space than may be read at once.
         let space = self.input.capacity().saturating_sub(self.input.len()).min(READ_MAX);
         match self.stream.try_read(&mut self.input, space) {
-            Ok(0) => Err(End::Disconnected),
+            Ok(0) => Err(CloseReason::Disconnected),
             Ok(count) => {
                 self.read_next = if count == space { READ_MAX } else { READ_MIN };
                 self.last_read = Instant::now();
-                self.note_buffered(self.input.len());
+                self.schedule_shrink(self.input.len());
                 Ok(count)
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(0),
-            Err(error) => Err(lost(error)),
+            Err(error) => Err(close_reason(error)),
         }
     }
 }
 
-fn lost(error: io::Error) -> End {
+fn close_reason(error: io::Error) -> CloseReason {
     use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset};
     let is_gone = matches!(error.kind(), ConnectionReset | BrokenPipe | ConnectionAborted);
-    if is_gone { End::Reset } else { End::Io(error) }
+    if is_gone { CloseReason::Reset } else { CloseReason::Io(error) }
 }

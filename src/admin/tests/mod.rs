@@ -10,9 +10,9 @@ use clap::Parser;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::arguments::{AnyCommand, Arguments, Choice};
+use super::arguments::{AnyCommand, Arguments, NodeSelector};
 use super::connection::Connection;
-use super::fleet::Wanted;
+use super::fleet::NodePreference;
 use super::target::Environment;
 use super::{Command, Failure, backup, keygen, recover, runtime};
 use crate::adapters::Ports;
@@ -56,9 +56,9 @@ impl Machine {
         self.runtime.block_on(node.command(command::Command::parse(&words).unwrap())).unwrap()
     }
 
-    fn until(&self, holds: impl Fn() -> bool) {
+    fn wait_until(&self, condition: impl Fn() -> bool) {
         let wait = async {
-            while !holds() {
+            while !condition() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
@@ -67,16 +67,16 @@ impl Machine {
             .unwrap();
     }
 
-    fn connect(&self, flags: &str, wanted: Wanted<'_>) -> Result<Connection, Failure> {
-        Connection::open(&choice(flags), wanted, &self.environment)
+    fn connect(&self, flags: &str, preference: NodePreference<'_>) -> Result<Connection, Failure> {
+        Connection::open(&selector(flags), preference, &self.environment)
     }
 
     fn status(&self, flags: &str) -> Value {
-        self.connect(flags, Wanted::Any).unwrap().json(Request::Status).unwrap()
+        self.connect(flags, NodePreference::Any).unwrap().json(Request::Status).unwrap()
     }
 
-    fn refusal(&self, flags: &str) -> String {
-        self.connect(flags, Wanted::Any).map(drop).unwrap_err().text().to_owned()
+    fn connect_error(&self, flags: &str) -> String {
+        self.connect(flags, NodePreference::Any).map(drop).unwrap_err().text().to_owned()
     }
 }
 
@@ -93,13 +93,13 @@ fn parse_any(line: &str) -> Result<AnyCommand, clap::Error> {
     Arguments::try_parse_from(format!("quorate {line}").split_whitespace()).map(|it| it.command)
 }
 
-fn choice(flags: &str) -> Choice {
+fn selector(flags: &str) -> NodeSelector {
     let Ok(Command::Status(status)) = parse(&format!("status {flags}")) else { panic!("{flags}") };
     status.choice
 }
 
 #[test]
-fn keygen_makes_a_secret_that_a_node_takes_and_never_the_same() {
+fn keygen_generates_valid_unique_secrets() {
     let (one, other) = (keygen(None).unwrap(), keygen(None).unwrap());
     assert!(one.len() == 65 && one.ends_with('\n') && one != other);
     assert!(Secret::from_text(&one).is_ok());
@@ -109,28 +109,28 @@ fn keygen_makes_a_secret_that_a_node_takes_and_never_the_same() {
 }
 
 #[test]
-fn http_flag_takes_an_address_or_a_url_and_no_other_choice() {
+fn http_flag_accepts_address_or_url_and_excludes_other_selectors() {
     for form in ["127.0.0.1:1", "http://127.0.0.1:1", "http://127.0.0.1:1/"] {
-        assert_eq!(choice(&format!("--http {form}")).http.unwrap(), "http://127.0.0.1:1");
+        assert_eq!(selector(&format!("--http {form}")).http.unwrap(), "http://127.0.0.1:1");
     }
-    for wrong in
+    for invalid in
         ["status --http https://a", "recover --http a:1 --cluster b", "backup f --cluster A!"]
     {
-        assert_eq!(parse(wrong).unwrap_err().exit_code(), 2, "{wrong}");
+        assert_eq!(parse(invalid).unwrap_err().exit_code(), 2, "{invalid}");
     }
 }
 
 #[test]
-fn cluster_of_this_machine_is_found_by_its_name_and_gets_no_member() {
+fn local_cluster_is_found_by_name_without_joining() {
     let mut machine = Machine::new();
-    assert!(machine.refusal("").contains("no cluster runs in"));
+    assert!(machine.connect_error("").contains("no cluster runs in"));
     assert!(!machine.environment.folder.exists());
     let nodes = ["a", "b"].map(|name| machine.start("chess", name, Options::default()));
     assert_eq!(machine.status("")["cluster"]["id"], "chess");
     let other = machine.start("go", "c", Options::default());
-    assert!(machine.refusal("").ends_with("--cluster: chess, go"));
-    assert!(machine.refusal("--cluster poker").contains("only chess, go"));
-    assert!(machine.refusal("--cluster chess --node c").ends_with("only a, b"));
+    assert!(machine.connect_error("").ends_with("--cluster: chess, go"));
+    assert!(machine.connect_error("--cluster poker").contains("only chess, go"));
+    assert!(machine.connect_error("--cluster chess --node c").ends_with("only a, b"));
     for name in ["a", "b"] {
         let status = machine.status(&format!("--cluster chess --node {name}"));
         assert_eq!(status["node"]["name"], name);
@@ -155,18 +155,18 @@ fn fleet_is_found_by_its_url_and_backed_up() {
     // Larger than the window of a byte stream.
     let value: String = (0..40_000).map(|number| format!("{number:x}")).collect();
     machine.run(&node, &["SET", "k", &value]);
-    assert!(machine.refusal("--cluster chess").contains("set QUORATE_URL"));
+    assert!(machine.connect_error("--cluster chess").contains("set QUORATE_URL"));
     machine.environment.url = Some(url.clone());
     assert_eq!(machine.status("")["cluster"]["id"], "chess", "the name is known on this machine");
     let both = url.replace('@', &format!(",{}@", "6f".repeat(32)));
     assert_eq!(machine.status(&format!("--url {both}"))["cluster"]["id"], "chess");
 
     let url = url.replace(&seed.to_string(), &node.address().to_string());
-    assert!(elsewhere.refusal(&format!("--url {url}")).contains("--cluster"));
-    let stranger = keygen(Some(&format!("{}/chess", node.address()))).unwrap();
-    assert!(elsewhere.refusal(&format!("--url {stranger}")).contains("no node answers"));
+    assert!(elsewhere.connect_error(&format!("--url {url}")).contains("--cluster"));
+    let wrong_secret = keygen(Some(&format!("{}/chess", node.address()))).unwrap();
+    assert!(elsewhere.connect_error(&format!("--url {wrong_secret}")).contains("no node answers"));
     let connection =
-        elsewhere.connect(&format!("--url {url} --cluster chess"), Wanted::Any).unwrap();
+        elsewhere.connect(&format!("--url {url} --cluster chess"), NodePreference::Any).unwrap();
     for format in ["quorate", "rdb"] {
         let file = elsewhere.folder.path().join(format);
         let line = format!("backup {} --format {format}", file.display());
@@ -198,25 +198,26 @@ fn halted_fleet_shows_its_status_and_is_recovered() {
     let (here, lost) = (Machine::new(), [Machine::new(), Machine::new()]);
     let survivor = start(&here, "a", None);
     let others = [start(&lost[0], "b", Some(&survivor)), start(&lost[1], "c", Some(&survivor))];
-    here.until(|| survivor.status().voters.len() == 3);
+    here.wait_until(|| survivor.status().voters.len() == 3);
     here.run(&survivor, &["SET", "k", "v"]);
     let flags = format!("--url quorate://{}@{}", secret.to_text(), survivor.address());
-    let refused = recover::carry_out(&here.connect(&flags, Wanted::Newest).unwrap()).unwrap_err();
+    let refused =
+        recover::execute(&here.connect(&flags, NodePreference::Newest).unwrap()).unwrap_err();
     assert!(refused.text().contains("nothing is to be recovered"), "{refused:?}");
 
     // This ends their runtimes.
     let folders = lost.map(|machine| machine.folder);
-    here.until(|| survivor.status().node.state == State::Halted);
+    here.wait_until(|| survivor.status().node.state == State::Halted);
     assert_eq!(here.status(&flags)["node"]["state"], "halted");
-    let text = recover::carry_out(&here.connect(&flags, Wanted::Newest).unwrap()).unwrap();
+    let text = recover::execute(&here.connect(&flags, NodePreference::Newest).unwrap()).unwrap();
     assert!(text.contains("epoch 2") && text.contains("node a at"), "{text}");
-    here.until(|| survivor.status().node.state == State::Ready);
+    here.wait_until(|| survivor.status().node.state == State::Ready);
     assert_eq!(here.run(&survivor, &["GET", "k"]), Reply::Bulk("v".into()));
     drop((others, folders));
 }
 
 #[test]
-fn the_newest_log_counts_and_not_what_is_applied() {
+fn progress_compares_last_log_entry_not_applied_index() {
     let progress = |term: u64, last: u64, applied: u64| {
         let raft = serde_json::json!({"last_log_term": term, "last_log": last, "applied": applied});
         super::fleet::progress(&serde_json::json!({"cluster": {"epoch": 1}, "raft": raft}))
@@ -253,7 +254,7 @@ fn restore_replaces_the_state_of_a_stopped_cluster() {
     let node = machine.start("chess", "a", Options::default());
     machine.run(&node, &["SET", "k", "saved"]);
     let Ok(Command::Backup(flags)) = parse(&format!("backup {file}")) else { panic!("{file}") };
-    backup::write(&machine.connect("", Wanted::Any).unwrap(), &flags).unwrap();
+    backup::write(&machine.connect("", NodePreference::Any).unwrap(), &flags).unwrap();
     machine.run(&node, &["SET", "k", "later"]);
     assert!(restore(file.clone()).contains("--cluster"));
     assert!(restore(format!("{file} --cluster chess")).contains("is running"));

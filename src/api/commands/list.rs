@@ -31,12 +31,12 @@ impl Db {
 
     /// Takes the first element, or waits up to `timeout` for one. `Duration::MAX` waits for ever. See also [`Call::with_receipt`].
     pub fn blpop<T: FromValue>(&self, key: impl Arg, timeout: Duration) -> Call<Option<T>> {
-        self.pop_waiting("BLPOP", key, timeout)
+        self.blocking_pop("BLPOP", key, timeout)
     }
 
     /// Takes the last element, and waits as [`Db::blpop`] does.
     pub fn brpop<T: FromValue>(&self, key: impl Arg, timeout: Duration) -> Call<Option<T>> {
-        self.pop_waiting("BRPOP", key, timeout)
+        self.blocking_pop("BRPOP", key, timeout)
     }
 
     /// Gives the elements from `first` to `last`, both included. -1 is the tail.
@@ -64,7 +64,7 @@ impl Db {
         self.call(("LTRIM", key, first, last))
     }
 
-    fn pop_waiting<T: FromValue>(
+    fn blocking_pop<T: FromValue>(
         &self,
         name: &str,
         key: impl Arg,

@@ -9,21 +9,21 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use crate::api::{ErrorKind, Result};
 use crate::node::{Config, Node};
 
 /// Gives the first bytes of the answer.
-async fn ask(address: Option<SocketAddr>, request: &str) -> String {
+async fn send_request(address: Option<SocketAddr>, request: &str) -> String {
     let mut stream = TcpStream::connect(address.unwrap()).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = Vec::with_capacity(1024);
-    timeout(PATIENCE, stream.read_buf(&mut answer)).await.unwrap().unwrap();
-    String::from_utf8_lossy(&answer).into_owned()
+    let mut response = Vec::with_capacity(1024);
+    timeout(TIMEOUT, stream.read_buf(&mut response)).await.unwrap().unwrap();
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 #[tokio::test]
-async fn nodes_of_a_machine_meet_by_the_name_of_their_cluster() -> Result<()> {
+async fn local_nodes_find_each_other_by_cluster_name() -> Result<()> {
     let folder = tempfile::tempdir().unwrap();
     let start = |name| Node::builder().cluster(name).folder(folder.path()).start();
     let nodes = [start("one").await?, start("one").await?, start("other").await?];
@@ -48,7 +48,7 @@ async fn node_with_a_url_joins_a_configured_cluster() -> Result<()> {
 
     let url = format!("quorate://{secret}@{}/game?join_only=true", first.address());
     let second = Node::builder().url(&url).folder(folder.path()).start();
-    let second = timeout(PATIENCE, second).await.unwrap()?;
+    let second = timeout(TIMEOUT, second).await.unwrap()?;
     assert_eq!(second.db().get::<String>("greeting").await?.unwrap(), "hello");
     second.leave().await;
     first.leave().await;
@@ -63,24 +63,24 @@ async fn ports_live_as_long_as_the_node() -> Result<()> {
         let node = builder.alone().redis("127.0.0.1:0").start().await?;
         let (http, redis) = (node.http_address(), node.redis_address());
         node.db().set("n", 41).await?;
-        assert_eq!(ask(redis, "INCR n\r\n").await, ":42\r\n");
-        assert!(ask(http, "GET /readyz HTTP/1.0\r\n\r\n").await.contains(" 200 OK"));
+        assert_eq!(send_request(redis, "INCR n\r\n").await, ":42\r\n");
+        assert!(send_request(http, "GET /readyz HTTP/1.0\r\n\r\n").await.contains(" 200 OK"));
         node.leave().await;
         let closed = async {
             while [http, redis].iter().any(|it| std::net::TcpListener::bind(it.unwrap()).is_err()) {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(PATIENCE, closed).await.unwrap();
+        timeout(TIMEOUT, closed).await.unwrap();
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn mistake_is_named_by_the_start() {
+async fn start_reports_configuration_errors() {
     let alone = || Node::builder().alone();
     let url = format!("quorate://{}@127.0.0.1", "5e".repeat(32));
-    for (builder, named) in [
+    for (builder, expected) in [
         (alone().cluster("My Game"), "name of a cluster"),
         (alone().url("redis://localhost"), "does not begin with quorate://"),
         (alone().url(&url), "alone takes no url"),
@@ -90,7 +90,10 @@ async fn mistake_is_named_by_the_start() {
         (alone().config_file("no/such/file"), "no/such/file: "),
     ] {
         let error = builder.start().await.unwrap_err();
-        assert!(error.kind() == ErrorKind::Config && error.to_string().contains(named), "{error}");
+        assert!(
+            error.kind() == ErrorKind::Config && error.to_string().contains(expected),
+            "{error}"
+        );
     }
 }
 

@@ -19,7 +19,7 @@ struct Player {
     level: u8,
 }
 
-fn impatient() -> Config {
+fn short_timeout_config() -> Config {
     let mut config = Config::default();
     config.consensus.request_timeout = Duration::from_secs(3);
     config
@@ -53,7 +53,7 @@ async fn values_come_back_as_they_were_written() -> Result<()> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusal_is_an_error_that_tells_its_effect() -> Result<()> {
+async fn refused_call_reports_its_effect() -> Result<()> {
     let mut config = Config::default();
     (config.cluster.key_max.0, config.cluster.value_max.0) = (1024, 4096);
     let [db] = cluster(&MemoryNetwork::new(1), &config).await;
@@ -66,11 +66,11 @@ async fn refusal_is_an_error_that_tells_its_effect() -> Result<()> {
     assert_eq!(failure(converted), (ErrorKind::Conversion, Effect::Applied));
     let script = db.eval::<()>("redis.call('INCR', KEYS[1]) error('no')", "n", ()).await;
     assert_eq!(failure(script), (ErrorKind::Refused, Effect::Unknown));
-    let partly = db.transaction((db.incr("set"), db.incr("n"))).await;
-    assert_eq!(failure(partly), (ErrorKind::Refused, Effect::Applied));
+    let partial = db.transaction((db.incr("set"), db.incr("n"))).await;
+    assert_eq!(failure(partial), (ErrorKind::Refused, Effect::Applied));
     assert_eq!(db.get("n").await?, Some(3_i64));
 
-    for (call, named) in [
+    for (call, expected) in [
         (db.call(()), "unknown command"),
         (db.call(("NOSUCH", 1)), "unknown command 'NOSUCH'"),
         (db.call(("SUBSCRIBE", "news")), "no command on keys"),
@@ -83,7 +83,7 @@ async fn refusal_is_an_error_that_tells_its_effect() -> Result<()> {
         (db.transaction(db.transaction(db.set("n", 1))), "cannot be nested"),
     ] {
         let error = call.await.unwrap_err();
-        assert!(error.to_string().contains(named), "{error}");
+        assert!(error.to_string().contains(expected), "{error}");
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Invalid, Effect::None));
     }
     assert_eq!((db.get("n").await?, db.select(1).exists("n").await?), (Some(3_i64), false));
@@ -97,11 +97,11 @@ async fn refusal_is_an_error_that_tells_its_effect() -> Result<()> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn write_without_an_outcome_is_unknown_and_a_local_read_goes_on() -> Result<()> {
+async fn isolated_node_reports_unknown_write_effect_and_serves_local_reads() -> Result<()> {
     let network = MemoryNetwork::new(1);
-    let all: [_; 3] = cluster(&network, &impatient()).await;
-    let leader = all[0].node().status().raft.leader;
-    let db = all.iter().find(|db| Some(db.node().id()) == leader).unwrap();
+    let dbs: [_; 3] = cluster(&network, &short_timeout_config()).await;
+    let leader = dbs[0].node().status().raft.leader;
+    let db = dbs.iter().find(|db| Some(db.node().id()) == leader).unwrap();
     db.set("n", 1).await?;
     network.isolate(db.node().address());
     assert_eq!(failure(db.incr("m").await), (ErrorKind::Unavailable, Effect::Unknown));
@@ -112,7 +112,7 @@ async fn write_without_an_outcome_is_unknown_and_a_local_read_goes_on() -> Resul
 
 #[tokio::test(start_paused = true)]
 async fn node_that_never_gets_ready_fails_its_calls() {
-    let db = start(&MemoryNetwork::new(1), 1, 3, impatient()).await.db();
+    let db = start(&MemoryNetwork::new(1), 1, 3, short_timeout_config()).await.db();
     let not_ready = (ErrorKind::Unavailable, Effect::None);
     assert_eq!(failure(db.incr("n").await), not_ready);
     assert_eq!(failure(db.subscribe::<String>("news").await), not_ready);

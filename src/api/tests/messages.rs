@@ -5,33 +5,33 @@
 use futures_util::StreamExt;
 use tokio::time::timeout;
 
-use super::{PATIENCE, cluster, failure, nodes};
+use super::{TIMEOUT, cluster, failure, nodes};
 use crate::api::{Effect, ErrorKind, FromValue, Json, Result, Subscription};
 use crate::node::Config;
 use crate::transport::MemoryNetwork;
 
 async fn next<T: FromValue>(subscription: &mut Subscription<T>) -> Result<T> {
-    timeout(PATIENCE, subscription.next()).await.unwrap().unwrap().map(|it| it.payload)
+    timeout(TIMEOUT, subscription.next()).await.unwrap().unwrap().map(|it| it.payload)
 }
 
 #[tokio::test(start_paused = true)]
-async fn stream_goes_on_after_an_unreadable_message_and_ends_with_its_node() -> Result<()> {
+async fn subscription_survives_unreadable_message_and_ends_with_its_node() -> Result<()> {
     let [db, other, _] = nodes().await;
     let moves = db.psubscribe::<Json<[u8; 2]>>("room:*").await?;
     other.publish("room:1", "no JSON").await?;
     other.publish("room:2", Json([3, 4])).await?;
     let mut moves = moves.map(|it| it.map(|message| (message.channel, message.payload.0)));
-    let first: Vec<_> = timeout(PATIENCE, moves.by_ref().take(2).collect()).await.unwrap();
+    let first: Vec<_> = timeout(TIMEOUT, moves.by_ref().take(2).collect()).await.unwrap();
     assert_eq!(failure(first[0].clone()), (ErrorKind::Conversion, Effect::None));
     assert_eq!(first[1], Ok(("room:2".to_owned(), [3, 4])));
     db.node().leave().await;
-    assert_eq!(timeout(PATIENCE, moves.next()).await, Ok(None));
+    assert_eq!(timeout(TIMEOUT, moves.next()).await, Ok(None));
     assert_eq!(failure(other.subscribe::<String>(()).await), (ErrorKind::Invalid, Effect::None));
     Ok(())
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_reader_is_told_of_its_loss_and_gets_the_newest_messages() -> Result<()> {
+async fn slow_subscriber_gets_loss_error_then_newest_messages() -> Result<()> {
     let [db] = nodes().await;
     let mut news = db.subscribe::<Vec<u8>>("news").await?;
     for number in 0..100_u8 {
@@ -47,7 +47,7 @@ async fn slow_reader_is_told_of_its_loss_and_gets_the_newest_messages() -> Resul
 }
 
 #[tokio::test(start_paused = true)]
-async fn message_of_a_transaction_is_sent_only_with_its_writes_at_each_level() -> Result<()> {
+async fn transaction_publishes_only_if_applied_at_any_feature_level() -> Result<()> {
     for level_max in [None, Some(2)] {
         let mut config = Config::default();
         config.cluster.feature_level_max = level_max;

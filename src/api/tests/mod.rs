@@ -19,7 +19,7 @@ use crate::node::{Config, Node, Parts};
 use crate::time::{Clock, Timestamp};
 use crate::transport::{MemoryNetwork, Secret, Socket};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a node of a simulated cluster of `size` nodes.
 async fn start(network: &MemoryNetwork, number: u8, size: u8, mut config: Config) -> Node {
@@ -37,14 +37,14 @@ async fn start(network: &MemoryNetwork, number: u8, size: u8, mut config: Config
 
 async fn cluster<const N: usize>(network: &MemoryNetwork, config: &Config) -> [Db; N] {
     let size = u8::try_from(N).unwrap();
-    let mut all = Vec::new();
+    let mut dbs = Vec::new();
     for number in 1..=size {
-        all.push(start(network, number, size, config.clone()).await.db());
+        dbs.push(start(network, number, size, config.clone()).await.db());
     }
-    for db in &all {
-        timeout(PATIENCE, db.node().ready()).await.unwrap();
+    for db in &dbs {
+        timeout(TIMEOUT, db.node().ready()).await.unwrap();
     }
-    all.try_into().unwrap()
+    dbs.try_into().unwrap()
 }
 
 async fn nodes<const N: usize>() -> [Db; N] {

@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
-use super::{PATIENCE, failure, nodes};
+use super::{TIMEOUT, failure, nodes};
 use crate::api::{Effect, ErrorKind, Pending, Result, TickHandle};
 use crate::node::Node;
 
-async fn result<T>(mut pending: Pending<T>) -> Result<T> {
+async fn poll_result<T>(mut pending: Pending<T>) -> Result<T> {
     let ticks = async {
         loop {
             match pending.try_take() {
@@ -20,11 +20,11 @@ async fn result<T>(mut pending: Pending<T>) -> Result<T> {
             }
         }
     };
-    timeout(PATIENCE, ticks).await.unwrap()
+    timeout(TIMEOUT, ticks).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_keep_their_order_and_a_blocking_one_holds_up_none() -> Result<()> {
+async fn calls_stay_ordered_and_do_not_wait_for_blocking_calls() -> Result<()> {
     let [db] = nodes().await;
     let handle = TickHandle::new(db.node().clone(), Handle::current());
     let mut news = db.subscribe::<usize>("news").await?;
@@ -39,17 +39,17 @@ async fn calls_keep_their_order_and_a_blocking_one_holds_up_none() -> Result<()>
     }
     let list = handle.send(db.lrange::<usize>("list", 0, -1));
     handle.send(db.rpush("jobs", "last"));
-    assert_eq!(result(list).await?, Vec::from_iter(0..100));
+    assert_eq!(poll_result(list).await?, Vec::from_iter(0..100));
     for (number, length) in lengths {
-        assert_eq!(result(length).await?, number as u64 + 1);
+        assert_eq!(poll_result(length).await?, number as u64 + 1);
         assert_eq!(news.try_receive().unwrap()?.payload, number);
     }
-    assert_eq!(result(popped).await?.unwrap(), "last");
+    assert_eq!(poll_result(popped).await?.unwrap(), "last");
     Ok(())
 }
 
 #[tokio::test(start_paused = true)]
-async fn full_queue_refuses_at_once_and_takes_calls_again_later() -> Result<()> {
+async fn full_queue_rejects_calls_until_drained() -> Result<()> {
     let [db] = nodes().await;
     let handle = TickHandle::new(db.node().clone(), Handle::current());
     let field = bytes::Bytes::from(vec![0; 15 * 1024 * 1024]);
@@ -57,9 +57,9 @@ async fn full_queue_refuses_at_once_and_takes_calls_again_later() -> Result<()> 
     let queued = [send(), send(), send(), send()];
     assert_eq!(failure(send().try_take().unwrap()), (ErrorKind::Unavailable, Effect::None));
     for pending in queued {
-        assert!(!result(pending).await?);
+        assert!(!poll_result(pending).await?);
     }
-    assert!(!result(send()).await?);
+    assert!(!poll_result(send()).await?);
     Ok(())
 }
 

@@ -92,7 +92,7 @@ pub(crate) struct Capacity {
 
 impl Capacity {
     /// What both nodes can take.
-    pub(crate) fn least(self, other: Self) -> Self {
+    pub(crate) fn intersect(self, other: Self) -> Self {
         Self {
             value_max: self.value_max.min(other.value_max),
             state_max: self.state_max.min(other.state_max),
@@ -111,21 +111,21 @@ pub(in crate::command) const SPECS: &[Spec] = &[
 ];
 
 fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let refused = |text: String| Error::Text(format!("ERR {text}").into());
+    let error = |text: String| Error::Text(format!("ERR {text}").into());
     let mut changes: Vec<(Setting, u64)> = Vec::new();
     for (name, value) in arguments.pairs()? {
         let name = String::from_utf8_lossy(name.get(..64).unwrap_or(&name));
         let Some(setting) = Setting::find(&name) else {
             let all = Setting::all().map(Setting::name).collect::<Vec<_>>().join(", ");
             let name = name.escape_debug();
-            return Err(refused(format!("'{name}' is no shared setting; these are: {all}")));
+            return Err(error(format!("'{name}' is no shared setting; these are: {all}")));
         };
         if changes.iter().any(|(other, _)| *other == setting) {
-            return Err(refused(format!("{} is given twice", setting.key())));
+            return Err(error(format!("{} is given twice", setting.key())));
         }
         let value = setting.parse(&String::from_utf8_lossy(&value));
         let value = value.and_then(|value| check_range(setting, value));
-        changes.push((setting, value.map_err(|mistake| refused(mistake.to_string()))?));
+        changes.push((setting, value.map_err(|mistake| error(mistake.to_string()))?));
     }
     Ok(Command::Cluster(ClusterCommand::Set(changes)))
 }

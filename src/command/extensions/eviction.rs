@@ -50,7 +50,7 @@ const NAMES: [(EvictionPolicy, &str); 8] = [
 pub(crate) enum Criterion {
     Recency,
     Frequency,
-    Chance,
+    Random,
     Deadline,
 }
 
@@ -60,11 +60,11 @@ impl EvictionPolicy {
 
     /// Finds a policy by its name, in any case.
     pub(crate) fn find(name: &str) -> Option<Self> {
-        NAMES.iter().find(|(_, own)| own.eq_ignore_ascii_case(name)).map(|(policy, _)| *policy)
+        NAMES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name)).map(|(policy, _)| *policy)
     }
 
     /// The policy that the value of the shared setting stands for.
-    pub(crate) fn of(number: u64) -> Option<Self> {
+    pub(crate) fn from_number(number: u64) -> Option<Self> {
         NAMES.get(usize::try_from(number).ok()?).map(|(policy, _)| *policy)
     }
 
@@ -74,7 +74,7 @@ impl EvictionPolicy {
             Self::NoEviction => None,
             Self::AllkeysLru | Self::VolatileLru => Some(Criterion::Recency),
             Self::AllkeysLfu | Self::VolatileLfu => Some(Criterion::Frequency),
-            Self::AllkeysRandom | Self::VolatileRandom => Some(Criterion::Chance),
+            Self::AllkeysRandom | Self::VolatileRandom => Some(Criterion::Random),
             Self::VolatileTtl => Some(Criterion::Deadline),
         }
     }
@@ -121,7 +121,10 @@ mod tests {
     #[test]
     fn a_policy_has_one_name_in_commands_and_in_the_configuration() {
         for (number, (policy, name)) in (0..).zip(NAMES) {
-            assert_eq!((policy as u64, EvictionPolicy::of(number)), (number, Some(policy)));
+            assert_eq!(
+                (policy as u64, EvictionPolicy::from_number(number)),
+                (number, Some(policy))
+            );
             assert_eq!(EvictionPolicy::find(&name.to_uppercase()), Some(policy));
             assert_eq!(serde_json::to_value(policy).unwrap(), name);
             assert!(EvictionPolicy::ALLOWED.contains(name));
@@ -130,9 +133,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn other_texts_are_no_policy(text in "(allkeys|volatile|no)?-?(lru|ttl|eviction)?\\PC{0,2}") {
-            let found = EvictionPolicy::find(&text);
-            prop_assert!(found.is_none_or(|it| it.to_string().eq_ignore_ascii_case(&text)));
+        fn unknown_policy_names_are_rejected(text in "(allkeys|volatile|no)?-?(lru|ttl|eviction)?\\PC{0,2}") {
+            let policy = EvictionPolicy::find(&text);
+            prop_assert!(policy.is_none_or(|it| it.to_string().eq_ignore_ascii_case(&text)));
         }
     }
 }

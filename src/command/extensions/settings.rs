@@ -101,7 +101,7 @@ impl Setting {
     #[must_use]
     pub fn find(name: &str) -> Option<Self> {
         Self::all()
-            .find(|it| [it.key(), it.name()].iter().any(|own| own.eq_ignore_ascii_case(name)))
+            .find(|it| [it.key(), it.name()].iter().any(|known| known.eq_ignore_ascii_case(name)))
     }
 
     /// Reads a value as it stands in a configuration.
@@ -130,9 +130,8 @@ impl Setting {
     pub fn show(self, value: u64) -> String {
         match TABLE[self as usize].2 {
             Unit::Count => value.to_string(),
-            Unit::Policy => {
-                EvictionPolicy::of(value).map_or_else(|| value.to_string(), |it| it.to_string())
-            }
+            Unit::Policy => EvictionPolicy::from_number(value)
+                .map_or_else(|| value.to_string(), |it| it.to_string()),
             Unit::Nanoseconds => format!("{:?}", Duration::from_nanos(value)),
             // A rounded size would hide a small difference.
             Unit::Bytes => match ByteSize(value).to_string() {
@@ -220,12 +219,12 @@ impl Settings {
             HeartbeatInterval as Heartbeat, KeyMax, SessionTimeout, ValueMax, VoterReplaceAfter,
             VotersTarget,
         };
-        let range = |setting: Setting, is_kept: fn(u64) -> bool, allowed| {
+        let range = |setting: Setting, is_valid: fn(u64) -> bool, allowed| {
             let mistake =
                 || Mistake::Range { key: setting.key(), found: self.show(setting), allowed };
-            is_kept(self.get(setting)).then_some(()).ok_or_else(mistake)
+            is_valid(self.get(setting)).then_some(()).ok_or_else(mistake)
         };
-        let relation = |one: Setting, rule, other: Setting, is_kept: fn(u64, u64) -> bool| {
+        let relation = |one: Setting, rule, other: Setting, is_valid: fn(u64, u64) -> bool| {
             let mistake = || Mistake::Relation {
                 key: one.key(),
                 found: self.show(one),
@@ -233,10 +232,10 @@ impl Settings {
                 other: other.key(),
                 other_found: self.show(other),
             };
-            is_kept(self.get(one), self.get(other)).then_some(()).ok_or_else(mistake)
+            is_valid(self.get(one), self.get(other)).then_some(()).ok_or_else(mistake)
         };
         range(VotersTarget, |count| [1, 3, 5].contains(&count), "1, 3 or 5")?;
-        let is_policy = |number| EvictionPolicy::of(number).is_some();
+        let is_policy = |number| EvictionPolicy::from_number(number).is_some();
         range(Setting::EvictionPolicy, is_policy, EvictionPolicy::ALLOWED)?;
         range(Heartbeat, |time| time >= 5 * MILLISECOND, "at least 5ms")?;
         relation(Heartbeat, "at most half of", Shortest, |one, other| one <= other / 2)?;
@@ -283,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_value_survives_its_text() {
+    fn values_round_trip_through_text() {
         let settings = Settings::default().with([(Setting::KeyMax, 65_537)]);
         for (number, setting) in Setting::all().enumerate() {
             assert_eq!(setting as usize, number);
@@ -293,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_a_later_release_are_passed_over() {
+    fn settings_of_a_later_release_are_ignored() {
         let read = Settings::from(BTreeMap::from([(0, 5), (200, 1)]));
         assert_eq!(read, Settings::default().with([(Setting::VotersTarget, 5)]));
     }

@@ -6,16 +6,16 @@
 
 use std::ops::Range;
 
-use super::{Element, STARS_MAX, class, next};
+use super::{Element, STARS_MAX, class, next_element};
 
 /// Any byte.
 const ANY: u32 = 256;
 /// From here on: a class, by its place in the list of classes.
-const CLASSES: u32 = 257;
+const CLASS_BASE: u32 = 257;
 /// How many places of the text one block of the search holds, and how many bytes of the pattern are held against a block
 /// before the bytes of the text are sorted anew.
 const BLOCK: usize = 16 * 1024;
-const WORD: usize = 64;
+const WORD_BITS: usize = 64;
 /// How many bytes are compared one by one in search of a piece before it is searched for by places.
 const STEPS_MAX: usize = 64 * 1024;
 
@@ -26,9 +26,9 @@ pub(super) struct Compiled {
     pub(super) pieces: Vec<Vec<u32>>,
     classes: Vec<Class>,
     /// How many bytes a text has at least.
-    least: usize,
+    min_len: usize,
     /// Whether it matches nothing.
-    is_never: bool,
+    never_matches: bool,
 }
 
 /// The ranges of the bytes in a class, by their ranks.
@@ -42,27 +42,27 @@ const fn rank(byte: u8) -> u16 {
 impl Compiled {
     pub(super) fn new(pattern: &[u8]) -> Self {
         let mut compiled =
-            Self { pieces: Vec::new(), classes: Vec::new(), least: 0, is_never: false };
+            Self { pieces: Vec::new(), classes: Vec::new(), min_len: 0, never_matches: false };
         let (mut piece, mut rest) = (Vec::new(), pattern);
-        while let Some((element, behind)) = next(rest) {
-            rest = behind;
+        while let Some((element, tail)) = next_element(rest) {
+            rest = tail;
             match element {
                 Element::Stars => compiled.pieces.push(std::mem::take(&mut piece)),
                 Element::Byte(byte) => piece.push(u32::from(byte)),
                 Element::Any => piece.push(ANY),
-                Element::Class(ranges) => piece.push(compiled.class(ranges)),
+                Element::Class(ranges) => piece.push(compiled.add_class(ranges)),
             }
         }
         // The last star counts only when something follows it.
         let stars = compiled.pieces.len().saturating_sub(usize::from(piece.is_empty()));
-        compiled.is_never |= stars > STARS_MAX;
+        compiled.never_matches |= stars > STARS_MAX;
         compiled.pieces.push(piece);
-        compiled.least = compiled.pieces.iter().map(Vec::len).fold(0, usize::saturating_add);
+        compiled.min_len = compiled.pieces.iter().map(Vec::len).fold(0, usize::saturating_add);
         compiled
     }
 
     /// Gives what stands for a class in a piece.
-    fn class(&mut self, ranges: &[u8]) -> u32 {
+    fn add_class(&mut self, ranges: &[u8]) -> u32 {
         let mut is_in = [false; 256];
         let (is_negated, _) = class(ranges, |low, high| {
             let ranks = usize::from(rank(low))..=usize::from(rank(high));
@@ -78,29 +78,29 @@ impl Compiled {
             }
         }
         match class.first() {
-            None => self.is_never = true,
+            None => self.never_matches = true,
             Some(range) if range.len() == 256 => return ANY,
             Some(_) => {}
         }
         self.classes.push(class);
         let number = u32::try_from(self.classes.len() - 1).unwrap_or(u32::MAX);
-        CLASSES.saturating_add(number)
+        CLASS_BASE.saturating_add(number)
     }
 
     pub(super) fn matches(&self, text: &[u8]) -> bool {
-        if self.is_never || text.len() < self.least {
+        if self.never_matches || text.len() < self.min_len {
             return false;
         }
         let Some((first, others)) = self.pieces.split_first() else { return false };
         let Some((last, middle)) = others.split_last() else {
-            return text.len() == first.len() && self.fits(first, text);
+            return text.len() == first.len() && self.matches_prefix(first, text);
         };
         // The text is long enough for all pieces, so these do not overlap.
         let end = text.len() - last.len();
-        let (Some(behind), Some(mut text)) = (text.get(end..), text.get(..end)) else {
+        let (Some(tail), Some(mut text)) = (text.get(end..), text.get(..end)) else {
             return false;
         };
-        if !self.fits(first, text) || !self.fits(last, behind) {
+        if !self.matches_prefix(first, text) || !self.matches_prefix(last, tail) {
             return false;
         }
         text = text.get(first.len()..).unwrap_or_default();
@@ -112,12 +112,12 @@ impl Compiled {
     }
 
     /// Tells whether a piece matches the beginning of a text.
-    fn fits(&self, piece: &[u32], text: &[u8]) -> bool {
-        piece.len() <= text.len() && self.fitting(piece, text) == piece.len()
+    fn matches_prefix(&self, piece: &[u32], text: &[u8]) -> bool {
+        piece.len() <= text.len() && self.matched_len(piece, text) == piece.len()
     }
 
     /// Gives how many bytes match the beginning of a piece.
-    fn fitting(&self, piece: &[u32], text: &[u8]) -> usize {
+    fn matched_len(&self, piece: &[u32], text: &[u8]) -> usize {
         let fits = |(element, byte): (&u32, &u8)| {
             *element == ANY || self.ranges(*element).any(|range| range.contains(&rank(*byte)))
         };
@@ -127,7 +127,8 @@ impl Compiled {
     /// The ranges of a byte or class.
     fn ranges(&self, element: u32) -> impl Iterator<Item = Range<u16>> {
         let byte = u8::try_from(element).ok().map(|byte| rank(byte)..rank(byte) + 1);
-        let number = element.checked_sub(CLASSES).and_then(|number| usize::try_from(number).ok());
+        let number =
+            element.checked_sub(CLASS_BASE).and_then(|number| usize::try_from(number).ok());
         let class = number.and_then(|number| self.classes.get(number));
         byte.into_iter().chain(class.into_iter().flatten().cloned())
     }
@@ -138,37 +139,37 @@ impl Compiled {
         let mut steps = 0_usize;
         for at in 0..=last {
             if steps > STEPS_MAX {
-                return self.find_by_places(piece, text.get(at..)?).map(|found| at + found);
+                return self.find_bit_parallel(piece, text.get(at..)?).map(|offset| at + offset);
             }
-            let fitting = self.fitting(piece, text.get(at..)?);
-            if fitting == piece.len() {
+            let matched = self.matched_len(piece, text.get(at..)?);
+            if matched == piece.len() {
                 return Some(at);
             }
-            steps += fitting + 1;
+            steps += matched + 1;
         }
         None
     }
 
     /// The same, many places at once. The piece is not longer than the text.
-    pub(super) fn find_by_places(&self, piece: &[u32], text: &[u8]) -> Option<usize> {
+    pub(super) fn find_bit_parallel(&self, piece: &[u32], text: &[u8]) -> Option<usize> {
         let count = text.len().checked_sub(piece.len())? + 1;
-        let mut bytes = Sorted::default();
+        let mut index = ByteIndex::default();
         for block in (0..count).step_by(BLOCK) {
-            let mut places = Places::new(BLOCK.min(count - block));
+            let mut candidates = Candidates::new(BLOCK.min(count - block));
             for (number, part) in piece.chunks(BLOCK).enumerate() {
-                if places.is_empty() {
+                if candidates.is_empty() {
                     break;
                 }
                 let from = block + number * BLOCK;
-                bytes.sort(text.get(from..text.len().min(from + 2 * BLOCK))?);
+                index.rebuild(text.get(from..text.len().min(from + 2 * BLOCK))?);
                 for (shift, element) in part.iter().enumerate().filter(|(_, one)| **one != ANY) {
-                    if !places.keep(&bytes, shift, self.ranges(*element)) {
+                    if !candidates.retain(&index, shift, self.ranges(*element)) {
                         break;
                     }
                 }
             }
-            if let Some(place) = places.first() {
-                return Some(block + place);
+            if let Some(offset) = candidates.first() {
+                return Some(block + offset);
             }
         }
         None
@@ -177,23 +178,23 @@ impl Compiled {
 
 /// The places of a part of a text where each byte stands, a bit for each.
 #[derive(Default)]
-struct Sorted {
+struct ByteIndex {
     /// A row for each rank and one more: the places of the bytes of lower ranks.
     rows: Vec<u64>,
     /// How many words one row has.
     width: usize,
 }
 
-impl Sorted {
-    fn sort(&mut self, text: &[u8]) {
+impl ByteIndex {
+    fn rebuild(&mut self, text: &[u8]) {
         // One word more, for what is shifted in.
-        self.width = text.len().div_ceil(WORD) + 1;
+        self.width = text.len().div_ceil(WORD_BITS) + 1;
         self.rows.clear();
         self.rows.resize(self.width * 257, 0);
         for (at, byte) in text.iter().enumerate() {
-            let word = (usize::from(rank(*byte)) + 1) * self.width + at / WORD;
+            let word = (usize::from(rank(*byte)) + 1) * self.width + at / WORD_BITS;
             if let Some(word) = self.rows.get_mut(word) {
-                *word |= 1 << (at % WORD);
+                *word |= 1 << (at % WORD_BITS);
             }
         }
         for at in self.width..self.rows.len() {
@@ -212,38 +213,38 @@ impl Sorted {
 }
 
 /// The places where a piece may still begin.
-struct Places {
+struct Candidates {
     words: Vec<u64>,
     /// Those of them where one byte of the piece matches.
     matching: Vec<u64>,
 }
 
-impl Places {
+impl Candidates {
     fn new(count: usize) -> Self {
-        let mut words = vec![u64::MAX; count.div_ceil(WORD)];
-        if let (Some(last), odd @ 1..) = (words.last_mut(), count % WORD) {
-            *last = (1 << odd) - 1;
+        let mut words = vec![u64::MAX; count.div_ceil(WORD_BITS)];
+        if let (Some(last), tail_bits @ 1..) = (words.last_mut(), count % WORD_BITS) {
+            *last = (1 << tail_bits) - 1;
         }
         Self { matching: vec![0; words.len()], words }
     }
 
     /// Keeps the places behind which, `shift` bytes later, a byte of these ranges stands; tells whether any is left.
-    fn keep(
+    fn retain(
         &mut self,
-        bytes: &Sorted,
+        index: &ByteIndex,
         shift: usize,
         ranges: impl Iterator<Item = Range<u16>>,
     ) -> bool {
-        let (from, by) = (shift / WORD, shift % WORD);
+        let (from, bit) = (shift / WORD_BITS, shift % WORD_BITS);
         self.matching.fill(0);
         for range in ranges {
-            let (low, high) = (bytes.row(range.start, from), bytes.row(range.end, from));
+            let (low, high) = (index.row(range.start, from), index.row(range.end, from));
             for ((matching, low), high) in
                 self.matching.iter_mut().zip(low.windows(2)).zip(high.windows(2))
             {
                 let [here, next] =
                     [0, 1].map(|at| high.get(at).unwrap_or(&0) & !low.get(at).unwrap_or(&0));
-                *matching |= (here >> by) | (next << 1 << (WORD - 1 - by));
+                *matching |= (here >> bit) | (next << 1 << (WORD_BITS - 1 - bit));
             }
         }
         let mut any = 0;
@@ -260,6 +261,6 @@ impl Places {
 
     fn first(&self) -> Option<usize> {
         let at = self.words.iter().position(|word| *word != 0)?;
-        Some(at * WORD + usize::try_from(self.words.get(at)?.trailing_zeros()).ok()?)
+        Some(at * WORD_BITS + usize::try_from(self.words.get(at)?.trailing_zeros()).ok()?)
     }
 }

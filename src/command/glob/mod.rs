@@ -42,7 +42,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 pub struct Glob<'a> {
     pattern: &'a [u8],
     /// Whether it is a star that matches the empty text, too.
-    is_all: bool,
+    matches_all: bool,
     /// Made when a match has taken too long.
     compiled: OnceLock<Compiled>,
 }
@@ -51,26 +51,26 @@ impl<'a> Glob<'a> {
     /// Takes a pattern as [`matches()`] does.
     #[must_use]
     pub const fn new(pattern: &'a [u8]) -> Self {
-        Self { pattern, is_all: false, compiled: OnceLock::new() }
+        Self { pattern, matches_all: false, compiled: OnceLock::new() }
     }
 
     /// Takes a pattern as KEYS and SCAN do: a lone `*` means all, what is empty included.
     #[must_use]
     pub const fn of_names(pattern: &'a [u8]) -> Self {
-        Self { pattern, is_all: matches!(pattern, b"*"), compiled: OnceLock::new() }
+        Self { pattern, matches_all: matches!(pattern, b"*"), compiled: OnceLock::new() }
     }
 
     /// Tells whether the pattern matches all of `text`.
     #[must_use]
     pub fn matches(&self, text: &[u8]) -> bool {
-        if text.is_empty() || self.is_all {
-            return self.is_all || self.pattern.is_empty();
+        if text.is_empty() || self.matches_all {
+            return self.matches_all || self.pattern.is_empty();
         }
         if let Some(compiled) = self.compiled.get() {
             return compiled.matches(text);
         }
         let steps = text.len().saturating_mul(STEPS_PER_BYTE).max(STEPS_MIN);
-        walk(self.pattern, text, steps).unwrap_or_else(|| {
+        backtrack(self.pattern, text, steps).unwrap_or_else(|| {
             self.compiled.get_or_init(|| Compiled::new(self.pattern)).matches(text)
         })
     }
@@ -80,20 +80,20 @@ impl<'a> Glob<'a> {
 /// `\` are left out.
 #[must_use]
 pub fn literals(pattern: &[u8]) -> Vec<Range<usize>> {
-    let mut found: Vec<Range<usize>> = Vec::new();
+    let mut ranges: Vec<Range<usize>> = Vec::new();
     let mut rest = pattern;
-    while let Some((element, behind)) = next(rest) {
-        let place =
-            pattern.len().saturating_sub(rest.len())..pattern.len().saturating_sub(behind.len());
-        if matches!(element, Element::Byte(_)) && place.len() == 1 {
-            match found.last_mut().filter(|range| range.end == place.start) {
-                Some(range) => range.end = place.end,
-                None => found.push(place),
+    while let Some((element, tail)) = next_element(rest) {
+        let span =
+            pattern.len().saturating_sub(rest.len())..pattern.len().saturating_sub(tail.len());
+        if matches!(element, Element::Byte(_)) && span.len() == 1 {
+            match ranges.last_mut().filter(|range| range.end == span.start) {
+                Some(range) => range.end = span.end,
+                None => ranges.push(span),
             }
         }
-        rest = behind;
+        rest = tail;
     }
-    found
+    ranges
 }
 
 /// What stands at the front of a pattern.
@@ -109,7 +109,7 @@ enum Element<'a> {
 }
 
 /// Gives the front of a pattern, and what follows it.
-fn next(pattern: &[u8]) -> Option<(Element<'_>, &[u8])> {
+fn next_element(pattern: &[u8]) -> Option<(Element<'_>, &[u8])> {
     Some(match pattern {
         [] => return None,
         [b'*', rest @ ..] => {
@@ -123,7 +123,7 @@ fn next(pattern: &[u8]) -> Option<(Element<'_>, &[u8])> {
 }
 
 /// Shows the ranges of a class, a single byte as a range of its own; gives whether it is negated, and what follows it.
-fn class(class: &[u8], mut show: impl FnMut(u8, u8)) -> (bool, &[u8]) {
+fn class(class: &[u8], mut visit: impl FnMut(u8, u8)) -> (bool, &[u8]) {
     let (is_negated, mut class) = match class {
         [b'^', rest @ ..] => (true, rest),
         _ => (false, class),
@@ -131,21 +131,21 @@ fn class(class: &[u8], mut show: impl FnMut(u8, u8)) -> (bool, &[u8]) {
     loop {
         class = match class {
             [b'\\', literal, rest @ ..] => {
-                show(*literal, *literal);
+                visit(*literal, *literal);
                 rest
             }
             [] => return (is_negated, class),
             [b']', rest @ ..] => return (is_negated, rest),
             [one, b'-', other, rest @ ..] => {
                 if one.cast_signed() <= other.cast_signed() {
-                    show(*one, *other);
+                    visit(*one, *other);
                 } else {
-                    show(*other, *one);
+                    visit(*other, *one);
                 }
                 rest
             }
             [literal, rest @ ..] => {
-                show(*literal, *literal);
+                visit(*literal, *literal);
                 rest
             }
         };
@@ -153,46 +153,46 @@ fn class(class: &[u8], mut show: impl FnMut(u8, u8)) -> (bool, &[u8]) {
 }
 
 /// Matches without memory, as long as that takes no more than `steps`. The text is not empty.
-fn walk(mut pattern: &[u8], mut text: &[u8], mut steps: usize) -> Option<bool> {
+fn backtrack(mut pattern: &[u8], mut text: &[u8], mut steps: usize) -> Option<bool> {
     // Where to go on if what follows the last star does not match: behind that star, one byte later in the text. An
     // earlier star need not be tried again: whatever it could give up, the later one can skip.
     let mut retry: Option<(&[u8], &[u8])> = None;
     let mut stars = 0_usize;
     loop {
-        let front = next(pattern);
+        let front = next_element(pattern);
         let length = pattern.len().saturating_sub(front.as_ref().map_or(0, |(_, rest)| rest.len()));
         steps = steps.checked_sub(length.max(1))?;
-        if let Some((Element::Stars, behind)) = front {
+        if let Some((Element::Stars, tail)) = front {
             stars = stars.saturating_add(1);
-            if behind.is_empty() || stars > STARS_MAX {
-                return Some(behind.is_empty());
+            if tail.is_empty() || stars > STARS_MAX {
+                return Some(tail.is_empty());
             }
-            pattern = behind;
-            retry = Some((behind, text));
+            pattern = tail;
+            retry = Some((tail, text));
             continue;
         }
         let Some((byte, rest)) = text.split_first() else {
             return Some(front.is_none());
         };
-        let fitting = front.filter(|(element, _)| element.fits(*byte));
-        let step = fitting.map(|(_, behind)| (behind, rest));
+        let matched = front.filter(|(element, _)| element.matches(*byte));
+        let step = matched.map(|(_, tail)| (tail, rest));
         if let Some(next) = step {
             (pattern, text) = next;
             continue;
         }
-        let Some((behind, from)) = retry else {
+        let Some((tail, from)) = retry else {
             return Some(false);
         };
         let Some((_, from)) = from.split_first() else {
             return Some(false);
         };
-        (pattern, text) = (behind, from);
-        retry = Some((behind, from));
+        (pattern, text) = (tail, from);
+        retry = Some((tail, from));
     }
 }
 
 impl Element<'_> {
-    fn fits(&self, byte: u8) -> bool {
+    fn matches(&self, byte: u8) -> bool {
         match self {
             Self::Stars => false,
             Self::Byte(literal) => *literal == byte,

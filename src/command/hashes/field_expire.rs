@@ -14,7 +14,7 @@ use crate::command::table::{Rows, Spec};
 use crate::command::{Command, HashCommand};
 
 /// The latest instant at which a field can expire: in the year 4199. Source: Redis 8.0, `HFE_MAX_ABS_TIME_MSEC`.
-const AT_MAX: i64 = (1 << 46) - 1;
+const EXPIRY_MILLIS_MAX: i64 = (1 << 46) - 1;
 
 /// A command on fields that expire.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -158,17 +158,17 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("hpexpire", -6, WRITE, "Lets fields expire in so many milliseconds.", expire),
     ROWS.row("hexpireat", -6, WRITE, "Lets fields expire at a second of Unix time.", expire),
     ROWS.row("hpexpireat", -6, WRITE, "Lets fields expire at a millisecond of Unix time.", expire),
-    ROWS.row("hpersist", -5, WRITE, "Takes the deadlines of fields away.", whole),
-    ROWS.row("httl", -5, READ, "Tells how many seconds fields have left.", whole),
-    ROWS.row("hpttl", -5, READ, "Tells how many milliseconds fields have left.", whole),
-    ROWS.row("hexpiretime", -5, READ, "Tells at which second fields expire.", whole),
-    ROWS.row("hpexpiretime", -5, READ, "Tells at which millisecond fields expire.", whole),
+    ROWS.row("hpersist", -5, WRITE, "Takes the deadlines of fields away.", key_fields),
+    ROWS.row("httl", -5, READ, "Tells how many seconds fields have left.", key_fields),
+    ROWS.row("hpttl", -5, READ, "Tells how many milliseconds fields have left.", key_fields),
+    ROWS.row("hexpiretime", -5, READ, "Tells at which second fields expire.", key_fields),
+    ROWS.row("hpexpiretime", -5, READ, "Tells at which millisecond fields expire.", key_fields),
     ROWS.row("hgetex", -5, WRITE, "Gives values and sets the deadlines of their fields.", get),
     ROWS.row("hsetex", -6, "write denyoom fast", "Sets fields with a deadline.", set),
-    ROWS.row("hgetdel", -5, WRITE, "Gives values and removes their fields.", whole),
+    ROWS.row("hgetdel", -5, WRITE, "Gives values and removes their fields.", key_fields),
 ];
 
-const fn done(command: FieldCommand) -> Result<Command, Error> {
+const fn wrap(command: FieldCommand) -> Result<Command, Error> {
     Ok(Command::Hash(HashCommand::Timed(command)))
 }
 
@@ -180,7 +180,7 @@ fn expiry(name: &str, amount: &[u8], unit: Unit, is_absolute: bool) -> Result<Ex
     }
     let expiry = Expiry::new(name, amount, unit, is_absolute)?;
     let (Expiry::After(millis) | Expiry::At(millis)) = expiry;
-    if millis > AT_MAX { Err(Error::InvalidExpire(name.to_owned())) } else { Ok(expiry) }
+    if millis > EXPIRY_MILLIS_MAX { Err(Error::InvalidExpire(name.to_owned())) } else { Ok(expiry) }
 }
 
 fn expire(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -197,8 +197,8 @@ fn expire(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
                 let text = "ERR FIELDS requires at least numfields and one field argument";
                 return Err(Error::text(text));
             }
-            let no_count = Error::text("ERR Parameter `numFields` should be greater than 0");
-            fields = Some(counted(arguments, 1, no_count)?);
+            let bad_count = Error::text("ERR Parameter `numFields` should be greater than 0");
+            fields = Some(counted_fields(arguments, 1, bad_count)?);
             continue;
         }
         let conditions = [
@@ -207,11 +207,11 @@ fn expire(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             ("gt", Replace::Earlier),
             ("lt", Replace::Later),
         ];
-        let found = conditions.into_iter().find(|(word, _)| arguments.keyword(word));
-        let Some((_, condition)) = found else {
-            return Err(unknown(&arguments.take()?));
+        let flag = conditions.into_iter().find(|(word, _)| arguments.keyword(word));
+        let Some((_, condition)) = flag else {
+            return Err(unknown_argument(&arguments.take()?));
         };
-        if replace.is_some_and(|there| there != condition) {
+        if replace.is_some_and(|previous| previous != condition) {
             // Redis looks at what else is wrong first.
             replace = Some(Replace::PresentLater);
         } else {
@@ -223,22 +223,22 @@ fn expire(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         return Err(Error::text("ERR Multiple condition flags specified"));
     }
     let replace = replace.unwrap_or(Replace::Always);
-    done(FieldCommand::Expire { key, fields, expiry, replace })
+    wrap(FieldCommand::Expire { key, fields, expiry, replace })
 }
 
-fn unknown(argument: &[u8]) -> Error {
+fn unknown_argument(argument: &[u8]) -> Error {
     Error::Text(format!("ERR unknown argument: {}", String::from_utf8_lossy(argument)).into())
 }
 
 /// Takes a number of fields, or of fields with their values, and then so many; something may follow.
-fn counted(
+fn counted_fields(
     arguments: &mut Arguments<'_>,
     words_each: usize,
-    no_count: Error,
+    bad_count: Error,
 ) -> Result<Vec<Bytes>, Error> {
     let count = parse_integer(&arguments.take()?);
     let count = count.filter(|count| (1..=i32::MAX.into()).contains(count));
-    let count = count.and_then(|count| usize::try_from(count).ok()).ok_or(no_count)?;
+    let count = count.and_then(|count| usize::try_from(count).ok()).ok_or(bad_count)?;
     let count = count.saturating_mul(words_each);
     if count > arguments.len() {
         return Err(Error::text("ERR wrong number of arguments"));
@@ -265,10 +265,10 @@ fn fields(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
 }
 
 /// One key and fields, nothing else.
-fn whole(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+fn key_fields(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, fields) = (arguments.take()?, fields(arguments)?);
     let (seconds, millis) = (Unit::Seconds, Unit::Milliseconds);
-    done(match arguments.name() {
+    wrap(match arguments.name() {
         "hpersist" => FieldCommand::Persist { key, fields },
         "hgetdel" => FieldCommand::Take { key, fields },
         "httl" => FieldCommand::Left { key, fields, unit: seconds },
@@ -279,14 +279,14 @@ fn whole(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 /// Takes a word that tells a time and what it means: its unit, and whether it is Unix time.
-fn time_word(arguments: &mut Arguments<'_>) -> Option<(Unit, bool)> {
+fn expiry_keyword(arguments: &mut Arguments<'_>) -> Option<(Unit, bool)> {
     let words = [
         ("ex", (Unit::Seconds, false)),
         ("px", (Unit::Milliseconds, false)),
         ("exat", (Unit::Seconds, true)),
         ("pxat", (Unit::Milliseconds, true)),
     ];
-    words.into_iter().find(|(word, _)| arguments.keyword(word)).map(|(_, means)| means)
+    words.into_iter().find(|(word, _)| arguments.keyword(word)).map(|(_, meaning)| meaning)
 }
 
 /// What stands behind the key of HGETEX and HSETEX, in any order.
@@ -294,14 +294,14 @@ fn time_word(arguments: &mut Arguments<'_>) -> Option<(Unit, bool)> {
 struct Options {
     /// The fields; behind each its value for HSETEX.
     words: Vec<Bytes>,
-    time: Option<Time>,
+    time: Option<TtlOption>,
     condition: Option<Condition>,
 }
 
-enum Time {
+enum TtlOption {
     Until(Expiry),
     /// PERSIST of HGETEX, KEEPTTL of HSETEX.
-    Other,
+    PersistOrKeep,
 }
 
 fn options(arguments: &mut Arguments<'_>, is_set: bool) -> Result<Options, Error> {
@@ -311,11 +311,11 @@ fn options(arguments: &mut Arguments<'_>, is_set: bool) -> Result<Options, Error
             if !options.words.is_empty() {
                 return Err(Error::text("ERR FIELDS keyword specified multiple times"));
             }
-            let no_count = Error::text("ERR invalid number of fields");
-            options.words = counted(arguments, if is_set { 2 } else { 1 }, no_count)?;
+            let bad_count = Error::text("ERR invalid number of fields");
+            options.words = counted_fields(arguments, if is_set { 2 } else { 1 }, bad_count)?;
             continue;
         }
-        let word = time_word(arguments);
+        let word = expiry_keyword(arguments);
         if word.is_some() || arguments.keyword(if is_set { "keepttl" } else { "persist" }) {
             if options.time.is_some() {
                 return Err(Error::text(match is_set {
@@ -328,21 +328,21 @@ fn options(arguments: &mut Arguments<'_>, is_set: bool) -> Result<Options, Error
                 }));
             }
             options.time = Some(match word {
-                None => Time::Other,
+                None => TtlOption::PersistOrKeep,
                 Some(_) if arguments.is_empty() => {
                     return Err(Error::text("ERR missing expire time"));
                 }
                 Some((unit, is_absolute)) => {
                     let amount = arguments.take()?;
-                    Time::Until(expiry(arguments.name(), &amount, unit, is_absolute)?)
+                    TtlOption::Until(expiry(arguments.name(), &amount, unit, is_absolute)?)
                 }
             });
             continue;
         }
         let conditions = [("fnx", Condition::Missing), ("fxx", Condition::Present)];
-        let found = conditions.into_iter().find(|(word, _)| is_set && arguments.keyword(word));
-        let Some((_, found)) = found else { return Err(unknown(&arguments.take()?)) };
-        if options.condition.replace(found).is_some() {
+        let flag = conditions.into_iter().find(|(word, _)| is_set && arguments.keyword(word));
+        let Some((_, flag)) = flag else { return Err(unknown_argument(&arguments.take()?)) };
+        if options.condition.replace(flag).is_some() {
             let text = "ERR Only one of FXX or FNX arguments can be specified";
             return Err(Error::text(text));
         }
@@ -358,10 +358,10 @@ fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         (arguments.take()?, options(arguments, false)?);
     let expiry = match time {
         None => return Ok(Command::Hash(HashCommand::GetEach { key, fields })),
-        Some(Time::Other) => None,
-        Some(Time::Until(expiry)) => Some(expiry),
+        Some(TtlOption::PersistOrKeep) => None,
+        Some(TtlOption::Until(expiry)) => Some(expiry),
     };
-    done(FieldCommand::GetAndExpire { key, fields, expiry })
+    wrap(FieldCommand::GetAndExpire { key, fields, expiry })
 }
 
 fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -371,8 +371,8 @@ fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let condition = options.condition.unwrap_or(Condition::Always);
     let lifetime = match options.time {
         None => Lifetime::Endless,
-        Some(Time::Other) => Lifetime::Keep,
-        Some(Time::Until(expiry)) => Lifetime::Until(expiry),
+        Some(TtlOption::PersistOrKeep) => Lifetime::Keep,
+        Some(TtlOption::Until(expiry)) => Lifetime::Until(expiry),
     };
-    done(FieldCommand::Set { key, pairs, condition, lifetime })
+    wrap(FieldCommand::Set { key, pairs, condition, lifetime })
 }

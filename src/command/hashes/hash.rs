@@ -316,12 +316,12 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("hsetnx", 4, "write denyoom fast", "Sets a hash field that is absent.", set_if_absent),
     ROWS.row("hget", 3, "readonly fast", "Gives the value of a hash field.", get),
     ROWS.row("hmget", -3, "readonly fast", "Gives the values of hash fields.", get_each),
-    ROWS.row("hgetall", 2, "readonly", "Gives all fields and values of a hash.", whole),
+    ROWS.row("hgetall", 2, "readonly", "Gives all fields and values of a hash.", key_only),
     ROWS.row("hdel", -3, "write fast", "Removes fields of a hash.", delete),
     ROWS.row("hexists", 3, "readonly fast", "Tells whether a hash has a field.", get),
-    ROWS.row("hlen", 2, "readonly fast", "Counts the fields of a hash.", whole),
-    ROWS.row("hkeys", 2, "readonly", "Gives all fields of a hash.", whole),
-    ROWS.row("hvals", 2, "readonly", "Gives all values of a hash.", whole),
+    ROWS.row("hlen", 2, "readonly fast", "Counts the fields of a hash.", key_only),
+    ROWS.row("hkeys", 2, "readonly", "Gives all fields of a hash.", key_only),
+    ROWS.row("hvals", 2, "readonly", "Gives all values of a hash.", key_only),
     ROWS.row("hincrby", 4, "write denyoom fast", "Adds to an integer in a hash.", increment),
     ROWS.row(
         "hincrbyfloat",
@@ -335,25 +335,25 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("hrandfield", -2, "readonly", "Gives random fields of a hash.", random),
 ];
 
-const fn done(command: HashCommand) -> Result<Command, Error> {
+const fn wrap(command: HashCommand) -> Result<Command, Error> {
     Ok(Command::Hash(command))
 }
 
 fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let reply_ok = arguments.name() == "hmset";
     let (key, pairs) = (arguments.take()?, arguments.pairs()?);
-    done(HashCommand::Set { key, pairs, reply_ok })
+    wrap(HashCommand::Set { key, pairs, reply_ok })
 }
 
 fn set_if_absent(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, field) = (arguments.take()?, arguments.take()?);
-    done(HashCommand::SetIfAbsent { key, field, value: arguments.take()? })
+    wrap(HashCommand::SetIfAbsent { key, field, value: arguments.take()? })
 }
 
 /// One key, one field.
 fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, field) = (arguments.take()?, arguments.take()?);
-    done(match arguments.name() {
+    wrap(match arguments.name() {
         "hexists" => HashCommand::Contains { key, field },
         "hstrlen" => HashCommand::ValueLength { key, field },
         _ => HashCommand::Get { key, field },
@@ -362,13 +362,13 @@ fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 fn get_each(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, fields) = (arguments.take()?, arguments.remaining());
-    done(HashCommand::GetEach { key, fields })
+    wrap(HashCommand::GetEach { key, fields })
 }
 
 /// One key, nothing else.
-fn whole(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+fn key_only(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
-    done(match arguments.name() {
+    wrap(match arguments.name() {
         "hlen" => HashCommand::Length { key },
         "hkeys" => HashCommand::Fields { key },
         "hvals" => HashCommand::Values { key },
@@ -378,12 +378,12 @@ fn whole(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 fn delete(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, fields) = (arguments.take()?, arguments.remaining());
-    done(HashCommand::Delete { key, fields })
+    wrap(HashCommand::Delete { key, fields })
 }
 
 fn increment(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, field) = (arguments.take()?, arguments.take()?);
-    done(HashCommand::Increment { key, field, increment: arguments.integer()? })
+    wrap(HashCommand::Increment { key, field, increment: arguments.integer()? })
 }
 
 fn increment_float(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -391,7 +391,7 @@ fn increment_float(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     if Float::parse(&increment).ok_or(Error::NotFloat)?.is_infinite() {
         return Err(Error::ValueNotFinite);
     }
-    done(HashCommand::IncrementFloat { key, field, increment })
+    wrap(HashCommand::IncrementFloat { key, field, increment })
 }
 
 fn scan(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -404,7 +404,7 @@ fn scan(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             return Err(Error::Syntax);
         }
     }
-    done(match with_values {
+    wrap(match with_values {
         true => HashCommand::Scan { key, page },
         false => HashCommand::ScanFields { key, page },
     })
@@ -419,5 +419,5 @@ fn random(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     if with_values && count.is_some_and(|count| !(i64::MIN / 2..=i64::MAX / 2).contains(&count)) {
         return Err(Error::text("ERR value is out of range"));
     }
-    done(HashCommand::Random { key, count, with_values })
+    wrap(HashCommand::Random { key, count, with_values })
 }

@@ -152,7 +152,7 @@ fn flush(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 fn swap(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (one, other) = (arguments.take()?, arguments.take()?);
-    let number = |text: &[u8], wrong| parse_integer(text).ok_or(Error::text(wrong));
+    let number = |text: &[u8], message| parse_integer(text).ok_or(Error::text(message));
     let one = number(&one, "ERR invalid first DB index")?;
     let other = number(&other, "ERR invalid second DB index")?;
     let (one, other) = (database_number(one)?, database_number(other)?);

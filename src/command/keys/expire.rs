@@ -43,9 +43,9 @@ impl Expiry {
     /// [`Error::InvalidExpire`] when it leaves 64 bits.
     pub fn new(name: &str, amount: i64, unit: Unit, is_absolute: bool) -> Result<Self, Error> {
         let factor = if unit == Unit::Seconds { 1000 } else { 1 };
-        let most = if is_absolute { i64::MAX } else { i64::MAX - Self::CLOCK_MAX };
+        let max = if is_absolute { i64::MAX } else { i64::MAX - Self::CLOCK_MAX };
         match amount.checked_mul(factor) {
-            Some(millis) if millis <= most => {
+            Some(millis) if millis <= max => {
                 Ok(if is_absolute { Self::At(millis) } else { Self::After(millis) })
             }
             _ => Err(Error::InvalidExpire(name.to_owned())),
@@ -180,15 +180,15 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         expire,
     ),
     ROWS.row("persist", 2, "write fast", "Takes the deadline of a key away.", persist),
-    ROWS.row("ttl", 2, "readonly fast", "Tells how many seconds a key has left.", left),
-    ROWS.row("pttl", 2, "readonly fast", "Tells how many milliseconds a key has left.", left),
-    ROWS.row("expiretime", 2, "readonly fast", "Tells at which second a key expires.", instant),
+    ROWS.row("ttl", 2, "readonly fast", "Tells how many seconds a key has left.", ttl),
+    ROWS.row("pttl", 2, "readonly fast", "Tells how many milliseconds a key has left.", ttl),
+    ROWS.row("expiretime", 2, "readonly fast", "Tells at which second a key expires.", expire_time),
     ROWS.row(
         "pexpiretime",
         2,
         "readonly fast",
         "Tells at which millisecond a key expires.",
-        instant,
+        expire_time,
     ),
 ];
 
@@ -241,12 +241,12 @@ fn persist(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(Command::Expire(ExpireCommand::Clear { key: arguments.take()? }))
 }
 
-fn left(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+fn ttl(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let unit = unit_of(arguments.name());
     Ok(Command::Expire(ExpireCommand::Left { key: arguments.take()?, unit }))
 }
 
-fn instant(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+fn expire_time(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let unit = unit_of(arguments.name());
     Ok(Command::Expire(ExpireCommand::Instant { key: arguments.take()?, unit }))
 }

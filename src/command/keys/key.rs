@@ -149,13 +149,13 @@ impl KeyCommand {
 
 const ROWS: Rows = Rows("generic");
 
-const ALL: (i8, i8, i8) = (1, -1, 1);
+const ALL_KEYS: (i8, i8, i8) = (1, -1, 1);
 
 pub(in crate::command) const SPECS: &[Spec] = &[
-    ROWS.keyed("del", -2, "write", ALL, "Deletes keys.", delete),
-    ROWS.keyed("unlink", -2, "write fast", ALL, "Deletes keys.", delete),
-    ROWS.keyed("exists", -2, "readonly fast", ALL, "Counts which keys exist.", exists),
-    ROWS.keyed("touch", -2, "readonly fast", ALL, "Counts which keys exist.", exists),
+    ROWS.keyed("del", -2, "write", ALL_KEYS, "Deletes keys.", delete),
+    ROWS.keyed("unlink", -2, "write fast", ALL_KEYS, "Deletes keys.", delete),
+    ROWS.keyed("exists", -2, "readonly fast", ALL_KEYS, "Counts which keys exist.", exists),
+    ROWS.keyed("touch", -2, "readonly fast", ALL_KEYS, "Counts which keys exist.", exists),
     ROWS.keyed("type", 2, "readonly fast", (1, 1, 1), "Names the type of a key.", kind),
     ROWS.keyed("rename", 3, "write", (1, 2, 1), "Renames a key.", rename),
     ROWS.keyed(
@@ -216,7 +216,7 @@ fn dump(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 /// What one payload may become: a few compressed bytes can stand for many.
-const RESTORED_MAX: rdb::Limits =
+const RESTORE_LIMITS: rdb::Limits =
     rdb::Limits { bytes: 64 * 1024 * 1024, elements: 4 * 1024 * 1024 };
 
 /// The key of a `RESTORE` that does not parse, if Redis says `BUSYKEY` instead when that key exists: it looks at the key after the
@@ -236,19 +236,19 @@ pub(crate) const fn busy_key() -> Error {
 
 /// Whether `RESTORE` may replace its key, and whether its time is absolute.
 fn restore_options(arguments: &mut Arguments<'_>) -> Result<(bool, bool), Error> {
-    let (mut replace, mut is_absolute, mut is_used) = (false, false, false);
+    let (mut replace, mut is_absolute, mut has_access_hint) = (false, false, false);
     while !arguments.is_empty() {
         if arguments.keyword("replace") {
             replace = true;
         } else if arguments.keyword("absttl") {
             is_absolute = true;
-        } else if !is_used && arguments.len() > 1 && arguments.keyword("idletime") {
-            is_used = true;
+        } else if !has_access_hint && arguments.len() > 1 && arguments.keyword("idletime") {
+            has_access_hint = true;
             if arguments.integer()? < 0 {
                 return Err(Error::text("ERR Invalid IDLETIME value, must be >= 0"));
             }
-        } else if !is_used && arguments.len() > 1 && arguments.keyword("freq") {
-            is_used = true;
+        } else if !has_access_hint && arguments.len() > 1 && arguments.keyword("freq") {
+            has_access_hint = true;
             if u8::try_from(arguments.integer()?).is_err() {
                 return Err(Error::text("ERR Invalid FREQ value, must be >= 0 and <= 255"));
             }
@@ -270,7 +270,7 @@ fn restore(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         0 => None,
         _ => Some(Expiry::new(arguments.name(), millis, Unit::Milliseconds, is_absolute)?),
     };
-    let value = rdb::restore(&payload, RESTORED_MAX).map_err(|error| match error {
+    let value = rdb::restore(&payload, RESTORE_LIMITS).map_err(|error| match error {
         rdb::Error::Version { found: 1.., .. } => {
             Error::Text(format!("ERR DUMP payload version or checksum are wrong: {error}").into())
         }

@@ -98,20 +98,20 @@ fn sort(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let mut query = SortQuery { key, by: None, offset, count, gets, is_descending, is_alphabetic };
     let mut destination = None;
     while !arguments.is_empty() {
-        let behind = arguments.len() - 1;
+        let remaining = arguments.len() - 1;
         if arguments.keyword("asc") {
             query.is_descending = false;
         } else if arguments.keyword("desc") {
             query.is_descending = true;
         } else if arguments.keyword("alpha") {
             query.is_alphabetic = true;
-        } else if behind >= 2 && arguments.keyword("limit") {
+        } else if remaining >= 2 && arguments.keyword("limit") {
             (query.offset, query.count) = (arguments.integer()?, arguments.integer()?);
-        } else if behind >= 1 && arguments.keyword("by") {
+        } else if remaining >= 1 && arguments.keyword("by") {
             query.by = Some(arguments.take()?);
-        } else if behind >= 1 && arguments.keyword("get") {
+        } else if remaining >= 1 && arguments.keyword("get") {
             query.gets.push(arguments.take()?);
-        } else if behind >= 1 && arguments.name() == "sort" && arguments.keyword("store") {
+        } else if remaining >= 1 && arguments.name() == "sort" && arguments.keyword("store") {
             destination = Some(arguments.take()?);
         } else {
             return Err(Error::Syntax);

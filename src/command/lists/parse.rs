@@ -8,10 +8,10 @@ use bytes::Bytes;
 use super::list::{End, ListCommand};
 use crate::command::Command;
 use crate::command::arguments::{Arguments, parse_integer};
-use crate::command::random::{no_counterpart, positive_count};
+use crate::command::random::{negation_overflow, positive_count};
 use crate::command::reply::Error;
 
-const fn done(command: ListCommand) -> Result<Command, Error> {
+const fn wrap(command: ListCommand) -> Result<Command, Error> {
     Ok(Command::List(command))
 }
 
@@ -32,23 +32,25 @@ pub(crate) fn end(arguments: &mut Arguments<'_>) -> Result<End, Error> {
 }
 
 /// Reads `numkeys key [key …] <LEFT | RIGHT> [COUNT count]`.
-pub(crate) fn first_of(arguments: &mut Arguments<'_>) -> Result<(Vec<Bytes>, End, u64), Error> {
+pub(crate) fn mpop_arguments(
+    arguments: &mut Arguments<'_>,
+) -> Result<(Vec<Bytes>, End, u64), Error> {
     let keys = arguments.counted_keys(Error::Syntax)?;
     let end = end(arguments)?;
-    Ok((keys, end, count_of_pop(arguments)?))
+    Ok((keys, end, pop_count(arguments)?))
 }
 
 /// Reads `[COUNT count]` to the end; 1 without it.
-pub(crate) fn count_of_pop(arguments: &mut Arguments<'_>) -> Result<u64, Error> {
+pub(crate) fn pop_count(arguments: &mut Arguments<'_>) -> Result<u64, Error> {
     let mut count = 1;
     if !arguments.is_empty() {
         if !arguments.keyword("count") {
             return Err(Error::Syntax);
         }
-        let given = arguments.take().map_err(|_| Error::Syntax)?;
-        let given = parse_integer(&given).and_then(|count| u64::try_from(count).ok());
-        let given = given.filter(|count| *count > 0);
-        count = given.ok_or(Error::text("ERR count should be greater than 0"))?;
+        let parsed = arguments.take().map_err(|_| Error::Syntax)?;
+        let parsed = parse_integer(&parsed).and_then(|count| u64::try_from(count).ok());
+        let parsed = parsed.filter(|count| *count > 0);
+        count = parsed.ok_or(Error::text("ERR count should be greater than 0"))?;
     }
     arguments.end()?;
     Ok(count)
@@ -58,7 +60,7 @@ pub(crate) fn push(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let end = named_end(arguments);
     let only_existing = arguments.name().ends_with('x');
     let (key, elements) = (arguments.take()?, arguments.remaining());
-    done(ListCommand::Push { key, elements, end, only_existing })
+    wrap(ListCommand::Push { key, elements, end, only_existing })
 }
 
 pub(crate) fn pop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -68,12 +70,12 @@ pub(crate) fn pop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         return Err(arguments.wrong_arity());
     }
     let count = if arguments.is_empty() { None } else { Some(positive_count(arguments)?) };
-    done(ListCommand::Pop { key, end, count })
+    wrap(ListCommand::Pop { key, end, count })
 }
 
 pub(crate) fn pop_first(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (keys, end, count) = first_of(arguments)?;
-    done(ListCommand::PopFirst { keys, end, count })
+    let (keys, end, count) = mpop_arguments(arguments)?;
+    wrap(ListCommand::PopFirst { keys, end, count })
 }
 
 pub(crate) fn move_element(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -82,17 +84,17 @@ pub(crate) fn move_element(arguments: &mut Arguments<'_>) -> Result<Command, Err
         "rpoplpush" => (End::Right, End::Left),
         _ => (end(arguments)?, end(arguments)?),
     };
-    done(ListCommand::Move { source, destination, from, to })
+    wrap(ListCommand::Move { source, destination, from, to })
 }
 
 pub(crate) fn length(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    done(ListCommand::Length { key: arguments.take()? })
+    wrap(ListCommand::Length { key: arguments.take()? })
 }
 
 /// LRANGE and LTRIM.
 pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, start, stop) = (arguments.take()?, arguments.integer()?, arguments.integer()?);
-    done(match arguments.name() {
+    wrap(match arguments.name() {
         "ltrim" => ListCommand::Trim { key, start, stop },
         _ => ListCommand::Range { key, start, stop },
     })
@@ -100,12 +102,12 @@ pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 pub(crate) fn index(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, index) = (arguments.take()?, parse_integer(&arguments.take()?));
-    done(ListCommand::Index { key, index })
+    wrap(ListCommand::Index { key, index })
 }
 
 pub(crate) fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, index) = (arguments.take()?, parse_integer(&arguments.take()?));
-    done(ListCommand::Set { key, index, element: arguments.take()? })
+    wrap(ListCommand::Set { key, index, element: arguments.take()? })
 }
 
 pub(crate) fn insert(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -115,12 +117,12 @@ pub(crate) fn insert(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         return Err(Error::Syntax);
     }
     let (pivot, element) = (arguments.take()?, arguments.take()?);
-    done(ListCommand::Insert { key, after, pivot, element })
+    wrap(ListCommand::Insert { key, after, pivot, element })
 }
 
 pub(crate) fn remove(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, count) = (arguments.take()?, arguments.integer()?);
-    done(ListCommand::Remove { key, count, element: arguments.take()? })
+    wrap(ListCommand::Remove { key, count, element: arguments.take()? })
 }
 
 pub(crate) fn position(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -140,7 +142,7 @@ pub(crate) fn position(arguments: &mut Arguments<'_>) -> Result<Command, Error> 
             return Err(Error::Syntax);
         }
     }
-    done(ListCommand::Position { key, element, rank, count, compared_max })
+    wrap(ListCommand::Position { key, element, rank, count, compared_max })
 }
 
 fn rank(arguments: &mut Arguments<'_>) -> Result<i64, Error> {
@@ -148,7 +150,7 @@ fn rank(arguments: &mut Arguments<'_>) -> Result<i64, Error> {
         0 => Err(Error::text(
             "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
         )),
-        i64::MIN => Err(no_counterpart()),
+        i64::MIN => Err(negation_overflow()),
         rank => Ok(rank),
     }
 }

@@ -88,19 +88,26 @@ impl AlgebraCommand {
 
 const ROWS: Rows = Rows("set");
 /// Every argument is a key.
-const ALL: (i8, i8, i8) = (1, -1, 1);
+const ALL_KEYS: (i8, i8, i8) = (1, -1, 1);
 
 pub(in crate::command) const SPECS: &[Spec] = &[
-    ROWS.keyed("sinter", -2, "readonly", ALL, "Gives what all sets have.", combine),
-    ROWS.keyed("sunion", -2, "readonly", ALL, "Gives what any set has.", combine),
-    ROWS.keyed("sdiff", -2, "readonly", ALL, "Gives what the first set has and no other.", combine),
-    ROWS.keyed("sinterstore", -3, "write denyoom", ALL, "Keeps what all sets have.", store),
-    ROWS.keyed("sunionstore", -3, "write denyoom", ALL, "Keeps what any set has.", store),
+    ROWS.keyed("sinter", -2, "readonly", ALL_KEYS, "Gives what all sets have.", combine),
+    ROWS.keyed("sunion", -2, "readonly", ALL_KEYS, "Gives what any set has.", combine),
+    ROWS.keyed(
+        "sdiff",
+        -2,
+        "readonly",
+        ALL_KEYS,
+        "Gives what the first set has and no other.",
+        combine,
+    ),
+    ROWS.keyed("sinterstore", -3, "write denyoom", ALL_KEYS, "Keeps what all sets have.", store),
+    ROWS.keyed("sunionstore", -3, "write denyoom", ALL_KEYS, "Keeps what any set has.", store),
     ROWS.keyed(
         "sdiffstore",
         -3,
         "write denyoom",
-        ALL,
+        ALL_KEYS,
         "Keeps what the first set has and no other.",
         store,
     ),
@@ -137,9 +144,9 @@ fn count(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         if !arguments.keyword("limit") || arguments.is_empty() {
             return Err(Error::Syntax);
         }
-        let given = parse_integer(&arguments.take()?).and_then(|limit| u64::try_from(limit).ok());
-        let given = given.ok_or(Error::text("ERR LIMIT can't be negative"))?;
-        limit = Some(given).filter(|limit| *limit > 0);
+        let parsed = parse_integer(&arguments.take()?).and_then(|limit| u64::try_from(limit).ok());
+        let parsed = parsed.ok_or(Error::text("ERR LIMIT can't be negative"))?;
+        limit = Some(parsed).filter(|limit| *limit > 0);
     }
     Ok(Command::Set(SetCommand::Algebra(AlgebraCommand::CountIntersection { keys, limit })))
 }

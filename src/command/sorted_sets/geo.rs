@@ -219,9 +219,9 @@ fn point(arguments: &mut Arguments<'_>) -> Result<Point, Error> {
 fn unit(arguments: &mut Arguments<'_>) -> Result<Unit, Error> {
     let units =
         [("m", Unit::Meters), ("km", Unit::Kilometers), ("ft", Unit::Feet), ("mi", Unit::Miles)];
-    let found = units.into_iter().find(|(word, _)| arguments.keyword(word));
+    let matched = units.into_iter().find(|(word, _)| arguments.keyword(word));
     let unknown = Error::text("ERR unsupported unit provided. please use M, KM, FT, MI");
-    found.map(|(_, unit)| unit).ok_or(unknown)
+    matched.map(|(_, unit)| unit).ok_or(unknown)
 }
 
 fn circle(arguments: &mut Arguments<'_>) -> Result<(Shape, Unit), Error> {
@@ -320,7 +320,7 @@ impl Options {
     }
 
     /// Takes an option that only GEORADIUS and GEORADIUSBYMEMBER have.
-    fn take_of_radius(&mut self, arguments: &mut Arguments<'_>) -> Result<(), Error> {
+    fn take_radius_option(&mut self, arguments: &mut Arguments<'_>) -> Result<(), Error> {
         if arguments.name().ends_with("_ro") || arguments.len() < 2 {
             return Err(Error::Syntax);
         }
@@ -333,19 +333,19 @@ impl Options {
     }
 
     /// Takes an option that only GEOSEARCH and GEOSEARCHSTORE have. An option may stand twice, but not beside its alternative.
-    fn take_of_search(&mut self, arguments: &mut Arguments<'_>) -> Result<(), Error> {
-        let behind = arguments.len().saturating_sub(1);
+    fn take_search_option(&mut self, arguments: &mut Arguments<'_>) -> Result<(), Error> {
+        let remaining = arguments.len().saturating_sub(1);
         let is_point = self.center.as_ref().map(|center| matches!(center, Center::Point(_)));
         let is_circle = self.area.map(|(shape, _)| matches!(shape, Shape::Circle(_)));
         if self.destination.is_some() && arguments.keyword("storedist") {
             self.as_distance = true;
-        } else if behind > 0 && is_point != Some(true) && arguments.keyword("frommember") {
+        } else if remaining > 0 && is_point != Some(true) && arguments.keyword("frommember") {
             self.center = Some(Center::Member(arguments.take()?));
-        } else if behind > 1 && is_point != Some(false) && arguments.keyword("fromlonlat") {
+        } else if remaining > 1 && is_point != Some(false) && arguments.keyword("fromlonlat") {
             self.center = Some(Center::Point(point(arguments)?));
-        } else if behind > 1 && is_circle != Some(false) && arguments.keyword("byradius") {
+        } else if remaining > 1 && is_circle != Some(false) && arguments.keyword("byradius") {
             self.area = Some(circle(arguments)?);
-        } else if behind > 2 && is_circle != Some(true) && arguments.keyword("bybox") {
+        } else if remaining > 2 && is_circle != Some(true) && arguments.keyword("bybox") {
             self.area = Some(rectangle(arguments)?);
         } else {
             return Err(Error::Syntax);
@@ -369,16 +369,17 @@ fn search(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     while !arguments.is_empty() {
         match options.take_common(arguments)? {
             true => {}
-            false if is_radius => options.take_of_radius(arguments)?,
-            false => options.take_of_search(arguments)?,
+            false if is_radius => options.take_radius_option(arguments)?,
+            false => options.take_search_option(arguments)?,
         }
     }
     let Options { center, area, is_descending, count, is_any, details, destination, as_distance } =
         options;
     if destination.is_some() && details != Details::default() {
-        let what = if is_radius { "STORE option in GEORADIUS" } else { "GEOSEARCHSTORE" };
-        let text =
-            format!("ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
+        let subject = if is_radius { "STORE option in GEORADIUS" } else { "GEOSEARCHSTORE" };
+        let text = format!(
+            "ERR {subject} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+        );
         return Err(Error::Text(text.into()));
     }
     let missing = |which: &str| {

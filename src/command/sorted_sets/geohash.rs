@@ -30,16 +30,16 @@ impl Point {
     }
 
     pub(crate) fn score(self) -> f64 {
-        Cell::around(self, DEPTH_MAX).scores().0
+        Cell::containing(self, DEPTH_MAX).scores().0
     }
 
     /// The middle of the cell that a score names. Any score gives a valid point.
     #[expect(clippy::cast_possible_truncation, reason = "the fraction of a score means nothing")]
-    pub(crate) fn of_score(score: f64) -> Self {
+    pub(crate) fn from_score(score: f64) -> Self {
         let bits = if score < 0.0 { (score as i64).cast_unsigned() } else { score as u64 };
         let cell = Cell { column: even_bits(bits >> 1), row: even_bits(bits), depth: DEPTH_MAX };
         let (low, high) = cell.corners();
-        let middle = |low: f64, high: f64, most: f64| ((low + high) / 2.0).clamp(-most, most);
+        let middle = |low: f64, high: f64, max: f64| ((low + high) / 2.0).clamp(-max, max);
         Self {
             longitude: middle(low.longitude, high.longitude, LONGITUDE_MAX),
             latitude: middle(low.latitude, high.latitude, LATITUDE_MAX),
@@ -50,9 +50,10 @@ impl Point {
     pub(crate) fn geohash(self) -> Vec<u8> {
         const DIGITS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
         let row = index(self.latitude, 90.0, DEPTH_MAX);
-        let bits = Cell { row, ..Cell::around(self, DEPTH_MAX) }.bits();
-        let digit =
-            |place: u32| DIGITS[usize::from((bits >> (47 - 5 * place)).to_le_bytes()[0] & 31)];
+        let bits = Cell { row, ..Cell::containing(self, DEPTH_MAX) }.bits();
+        let digit = |position: u32| {
+            DIGITS[usize::from((bits >> (47 - 5 * position)).to_le_bytes()[0] & 31)]
+        };
         (0..10).map(digit).chain(*b"0").collect()
     }
 }
@@ -68,13 +69,13 @@ pub(crate) struct Cell {
 
 impl Cell {
     /// The cell that has a point. As in Redis, a point on the eastern or northern edge lies one cell beyond the grid.
-    pub(crate) fn around(point: Point, depth: u32) -> Self {
+    pub(crate) fn containing(point: Point, depth: u32) -> Self {
         let column = index(point.longitude, LONGITUDE_MAX, depth);
         Self { column, row: index(point.latitude, LATITUDE_MAX, depth), depth }
     }
 
     /// The cell so many steps to the east and to the north. The grid wraps at its edges.
-    pub(crate) const fn moved(self, east: i32, north: i32) -> Self {
+    pub(crate) const fn offset_by(self, east: i32, north: i32) -> Self {
         const fn step(index: u32, by: i32, depth: u32) -> u32 {
             if by == 0 { index } else { index.wrapping_add_signed(by) & ((1 << depth) - 1) }
         }
@@ -84,12 +85,12 @@ impl Cell {
 
     /// Its corners in the south-west and in the north-east.
     pub(crate) fn corners(self) -> (Point, Point) {
-        let edge = |index: u32, most: f64| {
-            f64::from(index) / f64::from(1_u32 << self.depth) * (2.0 * most) - most
+        let edge = |index: u32, max: f64| {
+            f64::from(index) / f64::from(1_u32 << self.depth) * (2.0 * max) - max
         };
-        let corner = |more: u32| Point {
-            longitude: edge(self.column.wrapping_add(more), LONGITUDE_MAX),
-            latitude: edge(self.row.wrapping_add(more), LATITUDE_MAX),
+        let corner = |offset: u32| Point {
+            longitude: edge(self.column.wrapping_add(offset), LONGITUDE_MAX),
+            latitude: edge(self.row.wrapping_add(offset), LATITUDE_MAX),
         };
         (corner(0), corner(1))
     }
@@ -128,8 +129,8 @@ fn even_bits(bits: u64) -> u32 {
 
 /// In which of 2^`depth` equal parts of the range from `-most` to `most` a coordinate lies.
 #[expect(clippy::cast_possible_truncation, reason = "it rounds down on purpose")]
-fn index(degrees: f64, most: f64, depth: u32) -> u32 {
-    ((degrees + most) / (2.0 * most) * f64::from(1_u32 << depth)) as u32
+fn index(degrees: f64, max: f64, depth: u32) -> u32 {
+    ((degrees + max) / (2.0 * max) * f64::from(1_u32 << depth)) as u32
 }
 
 #[cfg(test)]
@@ -140,20 +141,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_score_keeps_its_point_and_lies_in_each_cell_around_it(
+        fn score_round_trips_and_lies_in_every_enclosing_cell(
             longitude in -180.0..180.0_f64, latitude in -85.05..85.05_f64, depth in 1..=DEPTH_MAX,
         ) {
             let point = Point { longitude, latitude };
-            let back = Point::of_score(point.score());
-            prop_assert!((back.longitude - longitude).abs() < 3e-6);
-            prop_assert!((back.latitude - latitude).abs() < 2e-6);
-            let (first, end) = Cell::around(point, depth).scores();
+            let decoded = Point::from_score(point.score());
+            prop_assert!((decoded.longitude - longitude).abs() < 3e-6);
+            prop_assert!((decoded.latitude - latitude).abs() < 2e-6);
+            let (first, end) = Cell::containing(point, depth).scores();
             prop_assert!((first..end).contains(&point.score()));
         }
 
         #[test]
         fn any_score_is_a_valid_point(bits: u64) {
-            let point = Point::of_score(f64::from_bits(bits));
+            let point = Point::from_score(f64::from_bits(bits));
             prop_assert!(point.is_valid() && point.geohash().len() == 11);
         }
     }

@@ -6,17 +6,17 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::score::{parse_end, parse_score};
+use super::score::{parse_bound, parse_score};
 use super::sorted_set::{Condition, Query, Side, SortedSetCommand, Span};
 use crate::command::arguments::Arguments;
 use crate::command::blocking::{BlockingCommand, parse_timeout};
-use crate::command::lists::parse::count_of_pop;
+use crate::command::lists::parse::pop_count;
 use crate::command::random::{positive_count, signed_count};
 use crate::command::reply::Error;
 use crate::command::scan::Page;
 use crate::command::{Command, ListCommand};
 
-const fn done(command: SortedSetCommand) -> Result<Command, Error> {
+const fn wrap(command: SortedSetCommand) -> Result<Command, Error> {
     Ok(Command::SortedSet(command))
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         is_there: (new || old).then_some(old),
         is_greater: (greater || less).then_some(greater),
     };
-    done(match members.pop_if(|_| is_increment) {
+    wrap(match members.pop_if(|_| is_increment) {
         Some((increment, member)) => {
             SortedSetCommand::Increment { key, member, increment, condition }
         }
@@ -72,13 +72,13 @@ pub(crate) fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 
 pub(crate) fn remove(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, members) = (arguments.take()?, arguments.remaining());
-    done(SortedSetCommand::Remove { key, members })
+    wrap(SortedSetCommand::Remove { key, members })
 }
 
 /// ZCOUNT, ZLEXCOUNT and ZREMRANGEBY…
 pub(crate) fn span(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, min, max) = (arguments.take()?, arguments.take()?, arguments.take()?);
-    done(match arguments.name() {
+    wrap(match arguments.name() {
         "zcount" => SortedSetCommand::Count { key, span: scores(&min, &max)? },
         "zlexcount" => SortedSetCommand::Count { key, span: members(&min, &max)? },
         "zremrangebyscore" => SortedSetCommand::RemoveSpan { key, span: scores(&min, &max)? },
@@ -96,7 +96,7 @@ fn scores(min: &[u8], max: &[u8]) -> Result<Span, Error> {
     let end = |text: &[u8]| {
         let (text, bound): (_, fn(f64) -> Bound<f64>) =
             text.strip_prefix(b"(").map_or((text, Bound::Included), |text| (text, Bound::Excluded));
-        parse_end(text).map(bound).ok_or(Error::text("ERR min or max is not a float"))
+        parse_bound(text).map(bound).ok_or(Error::text("ERR min or max is not a float"))
     };
     Ok(Span::Scores(end(min)?, end(max)?))
 }
@@ -124,26 +124,26 @@ pub(crate) fn pop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         return Err(Error::Syntax);
     }
     let count = if arguments.is_empty() { None } else { Some(positive_count(arguments)?) };
-    done(SortedSetCommand::Pop { key, side, count })
+    wrap(SortedSetCommand::Pop { key, side, count })
 }
 
 /// Reads `numkeys key [key …] <MIN | MAX> [COUNT count]`.
-fn first_of(arguments: &mut Arguments<'_>) -> Result<(Vec<Bytes>, Side, u64), Error> {
+fn mpop_arguments(arguments: &mut Arguments<'_>) -> Result<(Vec<Bytes>, Side, u64), Error> {
     let keys = arguments.counted_keys(Error::Syntax)?;
     let is_lowest = arguments.keyword("min");
     if !is_lowest && !arguments.keyword("max") {
         return Err(Error::Syntax);
     }
-    Ok((keys, side(is_lowest), count_of_pop(arguments)?))
+    Ok((keys, side(is_lowest), pop_count(arguments)?))
 }
 
 pub(crate) fn pop_first(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (keys, side, count) = first_of(arguments)?;
-    done(SortedSetCommand::PopFirst { keys, side, count })
+    let (keys, side, count) = mpop_arguments(arguments)?;
+    wrap(SortedSetCommand::PopFirst { keys, side, count })
 }
 
 /// BZPOPMIN and BZPOPMAX.
-pub(crate) fn wait(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+pub(crate) fn bzpop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let side = side(arguments.name() == "bzpopmin");
     let mut keys = arguments.remaining();
     let timeout = keys.pop().filter(|_| !keys.is_empty()).ok_or_else(|| arguments.wrong_arity())?;
@@ -153,9 +153,9 @@ pub(crate) fn wait(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 /// BZMPOP.
-pub(crate) fn wait_for_first(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+pub(crate) fn bzmpop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let timeout = arguments.take()?;
-    let (keys, side, count) = first_of(arguments)?;
+    let (keys, side, count) = mpop_arguments(arguments)?;
     let (count, timeout) = (Some(count), parse_timeout(&timeout)?);
     let command = BlockingCommand::PopSorted { keys, side, count, timeout };
     Ok(Command::List(ListCommand::Blocking(command)))
@@ -164,18 +164,18 @@ pub(crate) fn wait_for_first(arguments: &mut Arguments<'_>) -> Result<Command, E
 pub(crate) fn store_range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (destination, source) = (arguments.take()?, arguments.take()?);
     let (query, _) = query(arguments)?;
-    done(SortedSetCommand::StoreRange { destination, source, query })
+    wrap(SortedSetCommand::StoreRange { destination, source, query })
 }
 
 pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
     let (query, with_scores) = query(arguments)?;
-    done(SortedSetCommand::Range { key, query, with_scores })
+    wrap(SortedSetCommand::Range { key, query, with_scores })
 }
 
 /// What ranges are measured by.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum By {
+enum RangeBy {
     Rank,
     Score,
     Member,
@@ -186,12 +186,12 @@ enum By {
 fn query(arguments: &mut Arguments<'_>) -> Result<(Box<Query>, bool), Error> {
     let (first, second) = (arguments.take()?, arguments.take()?);
     let name = arguments.name();
-    let is_free = matches!(name, "zrange" | "zrangestore");
+    let is_generic = matches!(name, "zrange" | "zrangestore");
     let (mut is_reversed, mut with_scores) = (name.starts_with("zrev"), false);
-    let (mut by, mut is_by_free) = match name {
-        _ if name.ends_with("byscore") => (By::Score, false),
-        _ if name.ends_with("bylex") => (By::Member, false),
-        _ => (By::Rank, is_free),
+    let (mut by, mut allows_by) = match name {
+        _ if name.ends_with("byscore") => (RangeBy::Score, false),
+        _ if name.ends_with("bylex") => (RangeBy::Member, false),
+        _ => (RangeBy::Rank, is_generic),
     };
     let (mut offset, mut limit) = (0, -1);
     while !arguments.is_empty() {
@@ -199,54 +199,54 @@ fn query(arguments: &mut Arguments<'_>) -> Result<(Box<Query>, bool), Error> {
             with_scores = true;
         } else if arguments.len() > 2 && arguments.keyword("limit") {
             (offset, limit) = (arguments.integer()?, arguments.integer()?);
-        } else if is_free && !is_reversed && arguments.keyword("rev") {
+        } else if is_generic && !is_reversed && arguments.keyword("rev") {
             is_reversed = true;
-        } else if is_by_free && arguments.keyword("bylex") {
-            (by, is_by_free) = (By::Member, false);
-        } else if is_by_free && arguments.keyword("byscore") {
-            (by, is_by_free) = (By::Score, false);
+        } else if allows_by && arguments.keyword("bylex") {
+            (by, allows_by) = (RangeBy::Member, false);
+        } else if allows_by && arguments.keyword("byscore") {
+            (by, allows_by) = (RangeBy::Score, false);
         } else {
             return Err(Error::Syntax);
         }
     }
-    if limit != -1 && by == By::Rank {
+    if limit != -1 && by == RangeBy::Rank {
         return Err(Error::text(
             "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
         ));
     }
-    if with_scores && by == By::Member {
+    if with_scores && by == RangeBy::Member {
         return Err(Error::text(
             "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
         ));
     }
     let (min, max) = if is_reversed { (&second, &first) } else { (&first, &second) };
     let span = match by {
-        By::Rank => ranks(&first, &second)?,
-        By::Score => scores(min, max)?,
-        By::Member => members(min, max)?,
+        RangeBy::Rank => ranks(&first, &second)?,
+        RangeBy::Score => scores(min, max)?,
+        RangeBy::Member => members(min, max)?,
     };
     let limit = match (by, u64::try_from(offset)) {
-        (By::Rank, _) => None,
+        (RangeBy::Rank, _) => None,
         (_, Ok(_)) => u64::try_from(limit).ok(),
         // As in Redis, nothing stands behind a negative offset.
         (_, Err(_)) => Some(0),
     };
-    let offset = u64::try_from(offset).ok().filter(|_| by != By::Rank).unwrap_or(0);
+    let offset = u64::try_from(offset).ok().filter(|_| by != RangeBy::Rank).unwrap_or(0);
     Ok((Box::new(Query { span, is_reversed, offset, limit }), with_scores))
 }
 
 pub(crate) fn score(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, member) = (arguments.take()?, arguments.take()?);
-    done(SortedSetCommand::Score { key, member })
+    wrap(SortedSetCommand::Score { key, member })
 }
 
 pub(crate) fn score_each(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, members) = (arguments.take()?, arguments.remaining());
-    done(SortedSetCommand::ScoreEach { key, members })
+    wrap(SortedSetCommand::ScoreEach { key, members })
 }
 
 pub(crate) fn length(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    done(SortedSetCommand::Length { key: arguments.take()? })
+    wrap(SortedSetCommand::Length { key: arguments.take()? })
 }
 
 pub(crate) fn rank(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -257,7 +257,7 @@ pub(crate) fn rank(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let with_score = arguments.keyword("withscore");
     arguments.end()?;
     let is_reversed = arguments.name() == "zrevrank";
-    done(SortedSetCommand::Rank { key, member, is_reversed, with_score })
+    wrap(SortedSetCommand::Rank { key, member, is_reversed, with_score })
 }
 
 pub(crate) fn random(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -269,10 +269,10 @@ pub(crate) fn random(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     if with_scores && count.is_some_and(|count| !(i64::MIN / 2..=i64::MAX / 2).contains(&count)) {
         return Err(Error::text("ERR value is out of range"));
     }
-    done(SortedSetCommand::Random { key, count, with_scores })
+    wrap(SortedSetCommand::Random { key, count, with_scores })
 }
 
 pub(crate) fn scan(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, page) = (arguments.take()?, Page::parse(arguments)?);
-    done(SortedSetCommand::Scan { key, page })
+    wrap(SortedSetCommand::Scan { key, page })
 }

@@ -28,19 +28,19 @@ impl Score {
 /// for what leaves the range of a double. (Redis also takes hexadecimal text.)
 #[must_use]
 pub fn parse_score(text: &[u8]) -> Option<f64> {
-    let score = read(text)?;
+    let score = parse_f64(text)?;
     let digits = text.split(|byte| matches!(byte, b'e' | b'E')).next().unwrap_or_default();
-    let is_lost = if score == 0.0 {
+    let is_out_of_range = if score == 0.0 {
         digits.iter().any(|byte| matches!(byte, b'1'..=b'9'))
     } else {
         score.is_infinite() && digits.iter().any(u8::is_ascii_digit)
     };
-    (!is_lost).then_some(score)
+    (!is_out_of_range).then_some(score)
 }
 
 /// Reads the end of a range of scores, where a number that is too large is infinite and no text at all is 0, as in Redis.
-pub(in crate::command) fn parse_end(text: &[u8]) -> Option<f64> {
-    if text.is_empty() { Some(0.0) } else { read(text.trim_ascii_start()) }
+pub(in crate::command) fn parse_bound(text: &[u8]) -> Option<f64> {
+    if text.is_empty() { Some(0.0) } else { parse_f64(text.trim_ascii_start()) }
 }
 
 /// Reads the number that SORT compares an element by: as a score, but no text at all is 0, and spaces before it are passed over.
@@ -49,7 +49,7 @@ pub fn parse_weight(text: &[u8]) -> Option<f64> {
     if text.is_empty() { Some(0.0) } else { parse_score(text.trim_ascii_start()) }
 }
 
-fn read(text: &[u8]) -> Option<f64> {
+fn parse_f64(text: &[u8]) -> Option<f64> {
     let score: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (!score.is_nan()).then_some(score)
 }
@@ -75,18 +75,18 @@ mod tests {
             assert_eq!(parse_score(text.as_bytes()), None, "{text}");
         }
         for (text, end) in [("", Some(0.0)), (" 2", Some(2.0)), ("1e400", Some(f64::INFINITY))] {
-            assert_eq!(parse_end(text.as_bytes()), end, "{text}");
+            assert_eq!(parse_bound(text.as_bytes()), end, "{text}");
         }
-        assert_eq!(parse_end(b"nan"), None);
+        assert_eq!(parse_bound(b"nan"), None);
     }
 
     proptest! {
         #[test]
-        fn what_is_printed_reads_back_as_the_same_score(bits: u64) {
+        fn scores_round_trip_through_text(bits: u64) {
             let score = f64::from_bits(bits);
             if !score.is_nan() {
-                let back = parse_score(double::text(score).as_bytes()).map(f64::to_bits);
-                prop_assert_eq!(back, Some(bits));
+                let decoded = parse_score(double::text(score).as_bytes()).map(f64::to_bits);
+                prop_assert_eq!(decoded, Some(bits));
             }
         }
     }

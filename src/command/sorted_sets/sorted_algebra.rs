@@ -115,15 +115,15 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.keyed("zintercard", -3, READ, (0, 0, 0), "Counts what all sorted sets have.", count),
 ];
 
-const fn done(command: SortedAlgebraCommand) -> Result<Command, Error> {
+const fn wrap(command: SortedAlgebraCommand) -> Result<Command, Error> {
     Ok(Command::SortedSet(SortedSetCommand::Algebra(command)))
 }
 
 /// Reads `numkeys key [key …]`.
 fn keys(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
     let name = arguments.name();
-    let mut ahead = arguments.clone();
-    if ahead.integer()? < 1 {
+    let mut lookahead = arguments.clone();
+    if lookahead.integer()? < 1 {
         let text = format!("ERR at least 1 input key is needed for '{name}' command");
         return Err(Error::Text(text.into()));
     }
@@ -145,8 +145,8 @@ fn combined(arguments: &mut Arguments<'_>) -> Result<(Combined, bool), Error> {
     while !arguments.is_empty() {
         if has_scores && arguments.len() > keys.len() && arguments.keyword("weights") {
             let weight = |_| {
-                let no_float = Error::text("ERR weight value is not a float");
-                parse_score(&arguments.take()?).ok_or(no_float)
+                let not_a_float = Error::text("ERR weight value is not a float");
+                parse_score(&arguments.take()?).ok_or(not_a_float)
             };
             weights = keys.iter().map(weight).collect::<Result<_, _>>()?;
         } else if has_scores && arguments.len() > 1 && arguments.keyword("aggregate") {
@@ -170,13 +170,13 @@ fn combined(arguments: &mut Arguments<'_>) -> Result<(Combined, bool), Error> {
 
 fn combine(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (combined, with_scores) = combined(arguments)?;
-    done(SortedAlgebraCommand::Combine { combined, with_scores })
+    wrap(SortedAlgebraCommand::Combine { combined, with_scores })
 }
 
 fn store(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let destination = arguments.take()?;
     let (combined, _) = combined(arguments)?;
-    done(SortedAlgebraCommand::Store { destination, combined })
+    wrap(SortedAlgebraCommand::Store { destination, combined })
 }
 
 fn count(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -186,9 +186,9 @@ fn count(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         if arguments.len() < 2 || !arguments.keyword("limit") {
             return Err(Error::Syntax);
         }
-        let given = parse_integer(&arguments.take()?).and_then(|limit| u64::try_from(limit).ok());
-        let given = given.ok_or(Error::text("ERR LIMIT can't be negative"))?;
-        limit = Some(given).filter(|limit| *limit > 0);
+        let parsed = parse_integer(&arguments.take()?).and_then(|limit| u64::try_from(limit).ok());
+        let parsed = parsed.ok_or(Error::text("ERR LIMIT can't be negative"))?;
+        limit = Some(parsed).filter(|limit| *limit > 0);
     }
-    done(SortedAlgebraCommand::CountIntersection { keys, limit })
+    wrap(SortedAlgebraCommand::CountIntersection { keys, limit })
 }

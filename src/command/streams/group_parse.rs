@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::parse::{Reading, done, ids};
+use super::parse::{ReadArgs, ids, wrap};
 use super::stream::{After, StreamCommand};
 use super::stream_group::{Given, GroupCommand, GroupRead, PendingQuery};
 use super::stream_id::StreamId;
@@ -17,11 +17,11 @@ use crate::command::reply::Error;
 use crate::command::{Command, ListCommand};
 
 fn group(command: GroupCommand) -> Result<Command, Error> {
-    done(StreamCommand::Group(Box::new(command)))
+    wrap(StreamCommand::Group(Box::new(command)))
 }
 
 pub(crate) fn read(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let Reading { count, timeout, group: names, no_ack, streams } = Reading::parse(arguments)?;
+    let ReadArgs { count, timeout, group: names, no_ack, streams } = ReadArgs::parse(arguments)?;
     let (name, consumer) = names.ok_or(Error::text("ERR Missing GROUP option for XREADGROUP"))?;
     let after = |id: &Bytes| match &id[..] {
         b">" => Ok(None),
@@ -112,10 +112,10 @@ pub(crate) fn claim(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             }
             b"lastid" => last = StreamId::parse(&value(), 0)?,
             _ => {
-                let shown = word.get(..word.len().min(128)).unwrap_or_default();
-                let shown = String::from_utf8_lossy(shown).replace(['\r', '\n'], " ");
+                let excerpt = word.get(..word.len().min(128)).unwrap_or_default();
+                let excerpt = String::from_utf8_lossy(excerpt).replace(['\r', '\n'], " ");
                 return Err(Error::Text(
-                    format!("ERR Unrecognized XCLAIM option '{shown}'").into(),
+                    format!("ERR Unrecognized XCLAIM option '{excerpt}'").into(),
                 ));
             }
         }
@@ -144,10 +144,10 @@ pub(crate) fn claim_next(arguments: &mut Arguments<'_>) -> Result<Command, Error
     let (mut count, mut only_ids) = (100, false);
     while !arguments.is_empty() {
         if arguments.len() > 1 && arguments.keyword("count") {
-            let wanted =
+            let parsed =
                 parse_integer(&arguments.take()?).and_then(|count| u64::try_from(count).ok());
-            let wanted = wanted.filter(|count| (1..=COUNT_MAX).contains(count));
-            count = wanted.ok_or(Error::text("ERR COUNT must be > 0"))?;
+            let parsed = parsed.filter(|count| (1..=COUNT_MAX).contains(count));
+            count = parsed.ok_or(Error::text("ERR COUNT must be > 0"))?;
         } else if arguments.keyword("justid") {
             only_ids = true;
         } else {
@@ -168,7 +168,7 @@ fn unknown_option(name: &str) -> Error {
 }
 
 /// Reads where a group begins, and the options behind it.
-fn beginning(arguments: &mut Arguments<'_>) -> Result<(After, bool, Option<u64>), Error> {
+fn start_position(arguments: &mut Arguments<'_>) -> Result<(After, bool, Option<u64>), Error> {
     let id = arguments.take()?;
     let (mut make_stream, mut read) = (false, None);
     while !arguments.is_empty() {
@@ -195,18 +195,18 @@ fn beginning(arguments: &mut Arguments<'_>) -> Result<(After, bool, Option<u64>)
 
 pub(crate) fn create(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, name) = (arguments.take()?, arguments.take()?);
-    let (after, make_stream, read) = beginning(arguments)?;
+    let (after, make_stream, read) = start_position(arguments)?;
     group(GroupCommand::Create { key, group: name, after, make_stream, read })
 }
 
 pub(crate) fn set_id(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, name) = (arguments.take()?, arguments.take()?);
-    let (after, _, read) = beginning(arguments)?;
+    let (after, _, read) = start_position(arguments)?;
     group(GroupCommand::SetId { key, group: name, after, read })
 }
 
 /// XGROUP DESTROY and XINFO CONSUMERS.
-pub(crate) fn group_of(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+pub(crate) fn key_group(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, name) = (arguments.take()?, arguments.take()?);
     group(match arguments.name() {
         "xgroup|destroy" => GroupCommand::Destroy { key, group: name },
@@ -215,7 +215,7 @@ pub(crate) fn group_of(arguments: &mut Arguments<'_>) -> Result<Command, Error> 
 }
 
 /// XGROUP CREATECONSUMER and XGROUP DELCONSUMER.
-pub(crate) fn consumer_of(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+pub(crate) fn consumer(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, name, consumer) = (arguments.take()?, arguments.take()?, arguments.take()?);
     group(match arguments.name() {
         "xgroup|createconsumer" => GroupCommand::CreateConsumer { key, group: name, consumer },
@@ -225,19 +225,19 @@ pub(crate) fn consumer_of(arguments: &mut Arguments<'_>) -> Result<Command, Erro
 
 pub(crate) fn stream(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     /// How many entries are shown if the client says nothing.
-    const SHOWN: u64 = 10;
+    const COUNT_DEFAULT: u64 = 10;
     let key = arguments.take()?;
     let mut full = None;
     if !arguments.is_empty() {
         if !matches!(arguments.len(), 1 | 3) || !arguments.keyword("full") {
             return Err(unknown_option(arguments.name()));
         }
-        full = Some(SHOWN);
+        full = Some(COUNT_DEFAULT);
         if !arguments.is_empty() {
             if !arguments.keyword("count") {
                 return Err(unknown_option(arguments.name()));
             }
-            full = Some(u64::try_from(arguments.integer()?).unwrap_or(SHOWN));
+            full = Some(u64::try_from(arguments.integer()?).unwrap_or(COUNT_DEFAULT));
         }
     }
     group(GroupCommand::Stream { key, full })

@@ -13,9 +13,9 @@ use crate::command::arguments::{Arguments, parse_integer};
 use crate::command::reply::Error;
 
 /// The most that a rough trim removes if the client says nothing. Source: Redis 7.2, `100 * stream-node-max-entries`.
-const ROUGH_MAX: u64 = 10_000;
+const TRIM_LIMIT_DEFAULT: u64 = 10_000;
 
-pub(crate) const fn done(command: StreamCommand) -> Result<Command, Error> {
+pub(crate) const fn wrap(command: StreamCommand) -> Result<Command, Error> {
     Ok(Command::Stream(command))
 }
 
@@ -25,7 +25,7 @@ pub(crate) fn ids(arguments: &mut Arguments<'_>) -> Result<Vec<StreamId>, Error>
 
 pub(crate) fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
-    let mut options = Options::default();
+    let mut options = TrimOptions::default();
     let mut only_existing = false;
     let id = loop {
         if arguments.keyword("*") {
@@ -42,17 +42,17 @@ pub(crate) fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     if id == NewId::Exactly(StreamId::MIN) {
         return Err(Error::text("ERR The ID specified in XADD must be greater than 0-0"));
     }
-    done(StreamCommand::Add { key, id, fields, trim, only_existing })
+    wrap(StreamCommand::Add { key, id, fields, trim, only_existing })
 }
 
 pub(crate) fn delete(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, ids) = (arguments.take()?, ids(arguments)?);
-    done(StreamCommand::Delete { key, ids })
+    wrap(StreamCommand::Delete { key, ids })
 }
 
 pub(crate) fn trim(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let key = arguments.take()?;
-    let mut options = Options::default();
+    let mut options = TrimOptions::default();
     while !arguments.is_empty() {
         if !options.take(arguments)? {
             return Err(Error::Syntax);
@@ -64,18 +64,18 @@ pub(crate) fn trim(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         return Err(no_strategy);
     }
     let trim = options.trim()?.ok_or(no_strategy)?;
-    done(StreamCommand::Trim { key, trim })
+    wrap(StreamCommand::Trim { key, trim })
 }
 
 /// What XADD and XTRIM have in common.
 #[derive(Default)]
-struct Options {
+struct TrimOptions {
     kept: Option<TrimRule>,
     is_rough: bool,
     limit: Option<u64>,
 }
 
-impl Options {
+impl TrimOptions {
     /// Takes the next option, if it is one.
     fn take(&mut self, arguments: &mut Arguments<'_>) -> Result<bool, Error> {
         if arguments.len() < 2 {
@@ -123,7 +123,7 @@ impl Options {
                 "ERR syntax error, LIMIT cannot be used without the special ~ option",
             ));
         }
-        let limit = limit.unwrap_or(if is_rough { ROUGH_MAX } else { 0 });
+        let limit = limit.unwrap_or(if is_rough { TRIM_LIMIT_DEFAULT } else { 0 });
         Ok(kept.map(|kept| Trim { kept, is_rough, limit }))
     }
 }
@@ -147,11 +147,11 @@ pub(crate) fn set_id(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             return Err(Error::Syntax);
         }
     }
-    done(StreamCommand::SetId { key, last, added, deleted })
+    wrap(StreamCommand::SetId { key, last, added, deleted })
 }
 
 pub(crate) fn length(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    done(StreamCommand::Length { key: arguments.take()? })
+    wrap(StreamCommand::Length { key: arguments.take()? })
 }
 
 pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -166,12 +166,12 @@ pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         }
         count = Some(u64::try_from(arguments.integer()?).unwrap_or(0));
     }
-    done(StreamCommand::Range { key, start, end, is_reversed, count })
+    wrap(StreamCommand::Range { key, start, end, is_reversed, count })
 }
 
 /// What XREAD and XREADGROUP have in common.
 #[derive(Default)]
-pub(crate) struct Reading {
+pub(crate) struct ReadArgs {
     pub(crate) count: u64,
     pub(crate) timeout: Option<Option<Duration>>,
     /// The group and the consumer.
@@ -181,28 +181,28 @@ pub(crate) struct Reading {
     pub(crate) streams: Vec<(Bytes, Bytes)>,
 }
 
-impl Reading {
+impl ReadArgs {
     pub(crate) fn parse(arguments: &mut Arguments<'_>) -> Result<Self, Error> {
-        let mut reading = Self::default();
+        let mut parsed = Self::default();
         let is_group = arguments.name() == "xreadgroup";
         loop {
-            let more = arguments.len().saturating_sub(1);
-            if more > 0 && arguments.keyword("block") {
-                reading.timeout = Some(parse_timeout(&arguments.take()?)?);
-            } else if more > 0 && arguments.keyword("count") {
-                reading.count = u64::try_from(arguments.integer()?).unwrap_or(0);
-            } else if more > 0 && arguments.keyword("streams") {
+            let remaining = arguments.len().saturating_sub(1);
+            if remaining > 0 && arguments.keyword("block") {
+                parsed.timeout = Some(parse_timeout(&arguments.take()?)?);
+            } else if remaining > 0 && arguments.keyword("count") {
+                parsed.count = u64::try_from(arguments.integer()?).unwrap_or(0);
+            } else if remaining > 0 && arguments.keyword("streams") {
                 break;
-            } else if more > 1 && arguments.keyword("group") {
+            } else if remaining > 1 && arguments.keyword("group") {
                 if !is_group {
                     return Err(only_for_groups("GROUP"));
                 }
-                reading.group = Some((arguments.take()?, arguments.take()?));
+                parsed.group = Some((arguments.take()?, arguments.take()?));
             } else if arguments.keyword("noack") {
                 if !is_group {
                     return Err(only_for_groups("NOACK"));
                 }
-                reading.no_ack = true;
+                parsed.no_ack = true;
             } else {
                 return Err(Error::Syntax);
             }
@@ -216,8 +216,8 @@ impl Reading {
             return Err(Error::Text(text.into()));
         }
         let ids = keys.split_off(keys.len() / 2);
-        reading.streams = keys.into_iter().zip(ids).collect();
-        Ok(reading)
+        parsed.streams = keys.into_iter().zip(ids).collect();
+        Ok(parsed)
     }
 }
 
@@ -237,7 +237,7 @@ fn parse_timeout(text: &[u8]) -> Result<Option<Duration>, Error> {
 }
 
 pub(crate) fn read(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let Reading { count, timeout, streams, .. } = Reading::parse(arguments)?;
+    let ReadArgs { count, timeout, streams, .. } = ReadArgs::parse(arguments)?;
     let after = |(key, id): (Bytes, Bytes)| match &id[..] {
         b"$" => Ok((key, After::Last)),
         b"+" => Ok((key, After::AllButNewest)),
@@ -247,5 +247,5 @@ pub(crate) fn read(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         id => Ok((key, After::Id(StreamId::parse(id, 0)?))),
     };
     let streams = streams.into_iter().map(after).collect::<Result<_, _>>()?;
-    done(StreamCommand::Read { streams, count, timeout })
+    wrap(StreamCommand::Read { streams, count, timeout })
 }

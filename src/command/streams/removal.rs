@@ -57,7 +57,7 @@ fn parse(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (mut references, mut ids) = (None, Vec::new());
     while !arguments.is_empty() {
         if arguments.len() > 1 && arguments.keyword("ids") {
-            ids = counted(arguments)?;
+            ids = counted_ids(arguments)?;
             continue;
         }
         let options = [
@@ -77,7 +77,7 @@ fn parse(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 }
 
 /// Takes a number, and then so many arguments.
-fn counted(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
+fn counted_ids(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
     let count = parse_integer(&arguments.take()?).filter(|count| *count > 0);
     let count = count.ok_or(Error::text("ERR Number of IDs must be a positive integer"))?;
     let too_few = |_| Error::text("ERR The `numids` parameter must match the number of arguments");

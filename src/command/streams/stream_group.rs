@@ -371,7 +371,7 @@ const fn help(name: &'static str, parse: Parse) -> Spec {
     ROWS.keyed(name, 2, flags, (0, 0, 0), summary, parse)
 }
 
-const MAKES: &str = "write denyoom";
+const WRITE: &str = "write denyoom";
 
 pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.keyed(
@@ -399,15 +399,21 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ),
     ROWS.row("xautoclaim", -6, "write fast", "The same for the next ones.", parse::claim_next),
     container("xgroup", "Makes, changes and removes consumer groups."),
-    sub("xgroup|create", -5, MAKES, "Makes a consumer group.", parse::create),
+    sub("xgroup|create", -5, WRITE, "Makes a consumer group.", parse::create),
     sub("xgroup|setid", -5, "write", "Lets a group go on behind another entry.", parse::set_id),
-    sub("xgroup|destroy", 4, "write", "Removes a consumer group.", parse::group_of),
-    sub("xgroup|createconsumer", 5, MAKES, "Makes a consumer.", parse::consumer_of),
-    sub("xgroup|delconsumer", 5, "write", "Removes a consumer.", parse::consumer_of),
+    sub("xgroup|destroy", 4, "write", "Removes a consumer group.", parse::key_group),
+    sub("xgroup|createconsumer", 5, WRITE, "Makes a consumer.", parse::consumer),
+    sub("xgroup|delconsumer", 5, "write", "Removes a consumer.", parse::consumer),
     help("xgroup|help", parse::help),
     container("xinfo", "Tells about streams and their consumer groups."),
     sub("xinfo|stream", -3, "readonly", "Tells about a stream.", parse::stream),
     sub("xinfo|groups", 3, "readonly", "Tells about the groups of a stream.", parse::groups),
-    sub("xinfo|consumers", 4, "readonly", "Tells about the consumers of a group.", parse::group_of),
+    sub(
+        "xinfo|consumers",
+        4,
+        "readonly",
+        "Tells about the consumers of a group.",
+        parse::key_group,
+    ),
     help("xinfo|help", parse::help),
 ];

@@ -54,9 +54,10 @@ impl StreamId {
     ///
     /// # Errors
     /// With Redis' text when it is something else.
-    pub fn parse(text: &[u8], missing: u64) -> Result<Self, Error> {
-        let (millis, number) = halves(text)?;
-        let number = number.map_or(Ok(missing), |number| parse_number(number).ok_or(INVALID))?;
+    pub fn parse(text: &[u8], default_seq: u64) -> Result<Self, Error> {
+        let (millis, number) = split_id(text)?;
+        let number =
+            number.map_or(Ok(default_seq), |number| parse_number(number).ok_or(INVALID_ID))?;
         Ok(Self { millis, number })
     }
 
@@ -65,7 +66,7 @@ impl StreamId {
     /// # Errors
     /// As [`StreamId::parse`].
     pub(in crate::command) fn parse_new(text: &[u8]) -> Result<NewId, Error> {
-        match halves(text)? {
+        match split_id(text)? {
             (millis, Some(b"*")) => Ok(NewId::Within(millis)),
             _ => Self::parse(text, 0).map(NewId::Exactly),
         }
@@ -76,7 +77,7 @@ impl StreamId {
     /// # Errors
     /// With Redis' text when it is no ID, or when none is behind it.
     pub(in crate::command) fn parse_start(text: &[u8]) -> Result<Self, Error> {
-        match parse_end(text, 0)? {
+        match parse_bound(text, 0)? {
             (id, false) => Ok(id),
             (id, true) => id.next().ok_or(Error::text("ERR invalid start ID for the interval")),
         }
@@ -87,7 +88,7 @@ impl StreamId {
     /// # Errors
     /// With Redis' text when it is no ID, or when none is before it.
     pub(in crate::command) fn parse_stop(text: &[u8]) -> Result<Self, Error> {
-        match parse_end(text, u64::MAX)? {
+        match parse_bound(text, u64::MAX)? {
             (id, false) => Ok(id),
             (id, true) => id.previous().ok_or(Error::text("ERR invalid end ID for the interval")),
         }
@@ -106,34 +107,34 @@ pub enum NewId {
 }
 
 /// What is no ID.
-const INVALID: Error = Error::text("ERR Invalid stream ID specified as stream command argument");
+const INVALID_ID: Error = Error::text("ERR Invalid stream ID specified as stream command argument");
 
 /// The time, and the text of the number if there is one.
-fn halves(text: &[u8]) -> Result<(u64, Option<&[u8]>), Error> {
+fn split_id(text: &[u8]) -> Result<(u64, Option<&[u8]>), Error> {
     if text.len() > TEXT_MAX {
-        return Err(INVALID);
+        return Err(INVALID_ID);
     }
     let dash = text.iter().position(|byte| *byte == b'-');
     let (millis, number) = match dash.and_then(|dash| text.split_at_checked(dash)) {
         None => (text, None),
         Some((millis, number)) => (millis, number.get(1..)),
     };
-    Ok((parse_number(millis).ok_or(INVALID)?, number))
+    Ok((parse_number(millis).ok_or(INVALID_ID)?, number))
 }
 
 /// Reads a number of 64 bits without a sign. Source: Redis 7.2, `string2ull`.
 fn parse_number(text: &[u8]) -> Option<u64> {
-    let is_plain = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
-    std::str::from_utf8(text).ok().filter(|_| is_plain)?.parse().ok()
+    let is_digits = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
+    std::str::from_utf8(text).ok().filter(|_| is_digits)?.parse().ok()
 }
 
 /// Reads one end of a range; tells whether it does not belong to it.
-fn parse_end(text: &[u8], missing: u64) -> Result<(StreamId, bool), Error> {
+fn parse_bound(text: &[u8], default_seq: u64) -> Result<(StreamId, bool), Error> {
     match text {
         b"-" => Ok((StreamId::MIN, false)),
         b"+" => Ok((StreamId::MAX, false)),
-        [b'(', rest @ ..] if !rest.is_empty() => Ok((StreamId::parse(rest, missing)?, true)),
-        _ => Ok((StreamId::parse(text, missing)?, false)),
+        [b'(', rest @ ..] if !rest.is_empty() => Ok((StreamId::parse(rest, default_seq)?, true)),
+        _ => Ok((StreamId::parse(text, default_seq)?, false)),
     }
 }
 
@@ -195,7 +196,7 @@ mod tests {
             (Ok(id(6, 0)), Ok(id(4, u64::MAX)))
         );
         for text in ["(-", "(+", "(", "x"] {
-            assert_eq!(start(text), Err(INVALID), "{text}");
+            assert_eq!(start(text), Err(INVALID_ID), "{text}");
         }
         assert!(start("(18446744073709551615-18446744073709551615").is_err());
         assert!(stop("(0-0").is_err());

@@ -204,7 +204,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("bitfield_ro", -2, "readonly fast", "Reads numbers in a string.", fields),
 ];
 
-const fn done(command: BitCommand) -> Result<Command, Error> {
+const fn wrap(command: BitCommand) -> Result<Command, Error> {
     Ok(Command::Bits(command))
 }
 
@@ -227,12 +227,12 @@ fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         Some(1) => true,
         _ => return Err(Error::text("ERR bit is not an integer or out of range")),
     };
-    done(BitCommand::Set { key, offset, bit })
+    wrap(BitCommand::Set { key, offset, bit })
 }
 
 fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, offset) = (arguments.take()?, offset(&arguments.take()?, None)?);
-    done(BitCommand::Get { key, offset })
+    wrap(BitCommand::Get { key, offset })
 }
 
 fn count(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -242,7 +242,7 @@ fn count(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     if part.is_some_and(|part| part.end.is_none()) {
         return Err(Error::Syntax);
     }
-    done(BitCommand::Count { key, part })
+    wrap(BitCommand::Count { key, part })
 }
 
 fn find(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -252,7 +252,7 @@ fn find(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         1 => true,
         _ => return Err(Error::text("ERR The bit argument must be 1 or 0.")),
     };
-    done(BitCommand::Find { key, bit, part: part(arguments)? })
+    wrap(BitCommand::Find { key, bit, part: part(arguments)? })
 }
 
 /// ```text
@@ -288,7 +288,7 @@ fn combine(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     if how == BitOperation::Not && keys.len() != 1 {
         return Err(Error::text("ERR BITOP NOT must be called with a single source key."));
     }
-    done(BitCommand::Combine { how, destination, keys })
+    wrap(BitCommand::Combine { how, destination, keys })
 }
 
 fn fields(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -312,11 +312,11 @@ fn fields(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         FieldStep::Set(..) | FieldStep::Add(..) => None,
     };
     match steps.iter().map(read).collect() {
-        Some(fields) => done(BitCommand::GetFields { key, fields }),
+        Some(fields) => wrap(BitCommand::GetFields { key, fields }),
         None if arguments.name() == "bitfield_ro" => {
             Err(Error::text("ERR BITFIELD_RO only supports the GET subcommand"))
         }
-        None => done(BitCommand::Fields { key, steps }),
+        None => wrap(BitCommand::Fields { key, steps }),
     }
 }
 

@@ -159,20 +159,20 @@ fn digest(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     Ok(ConditionalCommand::Digest { key: arguments.take()? }.into())
 }
 
-fn count_of_pairs(text: &[u8]) -> Option<usize> {
+fn pair_count(text: &[u8]) -> Option<usize> {
     let count = i32::try_from(parse_integer(text)?).ok()?;
     usize::try_from(count).ok().filter(|count| *count > 0)
 }
 
 /// The keys among the words of MSETEX; none if their number is wrong.
 pub(in crate::command) fn keys_of_msetex(words: &[Bytes]) -> Vec<Bytes> {
-    let count = words.get(1).and_then(|count| count_of_pairs(count));
+    let count = words.get(1).and_then(|count| pair_count(count));
     let pairs = count.and_then(|count| words.get(2..)?.get(..count.checked_mul(2)?));
     pairs.unwrap_or_default().iter().step_by(2).cloned().collect()
 }
 
 fn msetex(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let count = count_of_pairs(&arguments.take()?);
+    let count = pair_count(&arguments.take()?);
     let count = count.ok_or(Error::text("ERR invalid numkeys value"))?;
     if count > arguments.len() / 2 {
         return Err(Error::text("ERR wrong number of key-value pairs"));

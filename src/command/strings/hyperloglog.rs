@@ -67,27 +67,34 @@ impl HyperLogLogCommand {
 
 const ROWS: Rows = Rows("hyperloglog");
 
-const ALL: (i8, i8, i8) = (1, -1, 1);
+const ALL_KEYS: (i8, i8, i8) = (1, -1, 1);
 
 pub(in crate::command) const SPECS: &[Spec] = &[
     ROWS.row("pfadd", -2, "write denyoom fast", "Adds elements to a HyperLogLog.", add),
-    ROWS.keyed("pfcount", -2, "readonly", ALL, "Estimates the number of distinct elements.", count),
-    ROWS.keyed("pfmerge", -2, "write denyoom", ALL, "Merges HyperLogLogs into one.", merge),
+    ROWS.keyed(
+        "pfcount",
+        -2,
+        "readonly",
+        ALL_KEYS,
+        "Estimates the number of distinct elements.",
+        count,
+    ),
+    ROWS.keyed("pfmerge", -2, "write denyoom", ALL_KEYS, "Merges HyperLogLogs into one.", merge),
 ];
 
-const fn done(command: HyperLogLogCommand) -> Result<Command, Error> {
+const fn wrap(command: HyperLogLogCommand) -> Result<Command, Error> {
     Ok(Command::String(StringCommand::HyperLogLog(command)))
 }
 
 fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    done(HyperLogLogCommand::Add { key: arguments.take()?, elements: arguments.remaining() })
+    wrap(HyperLogLogCommand::Add { key: arguments.take()?, elements: arguments.remaining() })
 }
 
 fn count(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    done(HyperLogLogCommand::Count { keys: arguments.remaining() })
+    wrap(HyperLogLogCommand::Count { keys: arguments.remaining() })
 }
 
 fn merge(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let destination = arguments.take()?;
-    done(HyperLogLogCommand::Merge { destination, sources: arguments.remaining() })
+    wrap(HyperLogLogCommand::Merge { destination, sources: arguments.remaining() })
 }

@@ -51,34 +51,34 @@ pub(in crate::command) const SPECS: &[Spec] = &[Rows("string").keyed(
     "readonly",
     (1, 2, 1),
     "Finds the longest text that two strings have in common.",
-    common,
+    parse,
 )];
 
-fn common(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+fn parse(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let keys = [arguments.take()?, arguments.take()?];
-    let (mut is_length, mut is_places) = (false, false);
-    let (mut least, mut with_lengths) = (0, false);
+    let (mut wants_len, mut wants_idx) = (false, false);
+    let (mut min_len, mut with_lengths) = (0, false);
     while !arguments.is_empty() {
         if arguments.keyword("idx") {
-            is_places = true;
+            wants_idx = true;
         } else if arguments.keyword("len") {
-            is_length = true;
+            wants_len = true;
         } else if arguments.keyword("withmatchlen") {
             with_lengths = true;
         } else if arguments.len() >= 2 && arguments.keyword("minmatchlen") {
-            least = u64::try_from(arguments.integer()?).unwrap_or(0);
+            min_len = u64::try_from(arguments.integer()?).unwrap_or(0);
         } else {
             return Err(Error::Syntax);
         }
     }
-    let told = match (is_length, is_places) {
+    let output = match (wants_len, wants_idx) {
         (true, true) => {
             let text = "ERR If you want both the length and indexes, please just use IDX.";
             return Err(Error::text(text));
         }
         (true, false) => LcsOutput::Length,
-        (false, true) => LcsOutput::Places { least, with_lengths },
+        (false, true) => LcsOutput::Places { least: min_len, with_lengths },
         (false, false) => LcsOutput::Text,
     };
-    Ok(Command::String(StringCommand::Common(Common { keys, told })))
+    Ok(Command::String(StringCommand::Common(Common { keys, told: output })))
 }

@@ -234,27 +234,27 @@ impl StringCommand {
 
 const ROWS: Rows = Rows("string");
 
-const ONE: (i8, i8, i8) = (1, 1, 1);
+const KEY: (i8, i8, i8) = (1, 1, 1);
 const WRITE: &str = "write denyoom";
 const WRITE_FAST: &str = "write denyoom fast";
 
 pub(in crate::command) const SPECS: &[Spec] = &[
-    ROWS.keyed("set", -3, WRITE, ONE, "Sets a key to a value.", set),
-    ROWS.keyed("get", 2, "readonly fast", ONE, "Gives the value of a key.", get),
-    ROWS.keyed("setex", 4, WRITE, ONE, "Sets a key for so many seconds.", setex),
-    ROWS.keyed("psetex", 4, WRITE, ONE, "Sets a key for so many milliseconds.", setex),
-    ROWS.keyed("setnx", 3, WRITE_FAST, ONE, "Sets a key that does not exist.", setnx),
-    ROWS.keyed("getset", 3, WRITE_FAST, ONE, "Sets a key and gives its old value.", getset),
-    ROWS.keyed("getdel", 2, "write fast", ONE, "Gives a value and deletes its key.", getdel),
-    ROWS.keyed("getex", -2, "write fast", ONE, "Gives a value and sets its key's deadline.", getex),
+    ROWS.keyed("set", -3, WRITE, KEY, "Sets a key to a value.", set),
+    ROWS.keyed("get", 2, "readonly fast", KEY, "Gives the value of a key.", get),
+    ROWS.keyed("setex", 4, WRITE, KEY, "Sets a key for so many seconds.", setex),
+    ROWS.keyed("psetex", 4, WRITE, KEY, "Sets a key for so many milliseconds.", setex),
+    ROWS.keyed("setnx", 3, WRITE_FAST, KEY, "Sets a key that does not exist.", setnx),
+    ROWS.keyed("getset", 3, WRITE_FAST, KEY, "Sets a key and gives its old value.", getset),
+    ROWS.keyed("getdel", 2, "write fast", KEY, "Gives a value and deletes its key.", getdel),
+    ROWS.keyed("getex", -2, "write fast", KEY, "Gives a value and sets its key's deadline.", getex),
     ROWS.keyed("mget", -2, "readonly fast", (1, -1, 1), "Gives the values of several keys.", mget),
     ROWS.keyed("mset", -3, WRITE, (1, -1, 2), "Sets several keys in one step.", mset),
     ROWS.keyed("msetnx", -3, WRITE, (1, -1, 2), "Sets several keys if none exists.", mset),
-    ROWS.keyed("append", 3, WRITE_FAST, ONE, "Puts bytes behind a value.", append),
-    ROWS.keyed("strlen", 2, "readonly fast", ONE, "Gives the length of a value.", strlen),
-    ROWS.keyed("getrange", 4, "readonly", ONE, "Gives part of a value.", getrange),
-    ROWS.keyed("substr", 4, "readonly", ONE, "Gives part of a value.", getrange),
-    ROWS.keyed("setrange", 4, WRITE, ONE, "Overwrites part of a value.", setrange),
+    ROWS.keyed("append", 3, WRITE_FAST, KEY, "Puts bytes behind a value.", append),
+    ROWS.keyed("strlen", 2, "readonly fast", KEY, "Gives the length of a value.", strlen),
+    ROWS.keyed("getrange", 4, "readonly", KEY, "Gives part of a value.", getrange),
+    ROWS.keyed("substr", 4, "readonly", KEY, "Gives part of a value.", getrange),
+    ROWS.keyed("setrange", 4, WRITE, KEY, "Overwrites part of a value.", setrange),
 ];
 
 fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
@@ -289,7 +289,7 @@ impl SetOptions {
             } else if is_set && arguments.keyword("get") {
                 reply_old = true;
             } else if arguments.keyword("keepttl") {
-                option(&mut lifetime, "keepttl", Lifetime::Keep)?;
+                record_flag(&mut lifetime, "keepttl", Lifetime::Keep)?;
             } else if is_set && let Some(new) = Comparison::take(arguments) {
                 let kind = (new.is_digest, new.is_equal);
                 if comparison.replace(new).is_some_and(|old| (old.is_digest, old.is_equal) != kind)
@@ -306,7 +306,7 @@ impl SetOptions {
         Ok(Self {
             condition,
             comparison,
-            lifetime: checked(arguments.name(), lifetime)?,
+            lifetime: resolve_ttl(arguments.name(), lifetime)?,
             reply_old,
         })
     }
@@ -317,32 +317,32 @@ fn merge(have: Condition, want: Condition) -> Result<Condition, Error> {
 }
 
 /// An option about the deadline: its keyword, and either what it means or the number still to be checked.
-type Chosen = (&'static str, Choice);
+type TtlOption = (&'static str, TtlValue);
 
 #[derive(Clone)]
-enum Choice {
+enum TtlValue {
     Plain(Lifetime),
     Amount(Bytes, Unit, bool),
 }
 
 /// Notes an option; the same keyword may stand twice, two different ones may not.
-fn option(
-    chosen: &mut Option<Chosen>,
+fn record_flag(
+    ttl: &mut Option<TtlOption>,
     keyword: &'static str,
-    means: Lifetime,
+    lifetime: Lifetime,
 ) -> Result<(), Error> {
-    note(chosen, (keyword, Choice::Plain(means)))
+    record_ttl(ttl, (keyword, TtlValue::Plain(lifetime)))
 }
 
-fn note(chosen: &mut Option<Chosen>, option: Chosen) -> Result<(), Error> {
-    if chosen.as_ref().is_some_and(|(keyword, _)| *keyword != option.0) {
+fn record_ttl(ttl: &mut Option<TtlOption>, option: TtlOption) -> Result<(), Error> {
+    if ttl.as_ref().is_some_and(|(keyword, _)| *keyword != option.0) {
         return Err(Error::Syntax);
     }
-    *chosen = Some(option);
+    *ttl = Some(option);
     Ok(())
 }
 
-fn expiry_option(arguments: &mut Arguments<'_>, chosen: &mut Option<Chosen>) -> Result<(), Error> {
+fn expiry_option(arguments: &mut Arguments<'_>, ttl: &mut Option<TtlOption>) -> Result<(), Error> {
     for (keyword, unit, is_absolute) in [
         ("ex", Unit::Seconds, false),
         ("px", Unit::Milliseconds, false),
@@ -351,18 +351,18 @@ fn expiry_option(arguments: &mut Arguments<'_>, chosen: &mut Option<Chosen>) -> 
     ] {
         if arguments.keyword(keyword) {
             let amount = arguments.take().map_err(|_| Error::Syntax)?;
-            return note(chosen, (keyword, Choice::Amount(amount, unit, is_absolute)));
+            return record_ttl(ttl, (keyword, TtlValue::Amount(amount, unit, is_absolute)));
         }
     }
     Err(Error::Syntax)
 }
 
 /// Reads the number of the option that was chosen, which Redis does only once all options are understood.
-fn checked(name: &'static str, chosen: Option<Chosen>) -> Result<Lifetime, Error> {
-    match chosen {
+fn resolve_ttl(name: &'static str, ttl: Option<TtlOption>) -> Result<Lifetime, Error> {
+    match ttl {
         None => Ok(Lifetime::Endless),
-        Some((_, Choice::Plain(lifetime))) => Ok(lifetime),
-        Some((_, Choice::Amount(text, unit, is_absolute))) => {
+        Some((_, TtlValue::Plain(lifetime))) => Ok(lifetime),
+        Some((_, TtlValue::Amount(text, unit, is_absolute))) => {
             let amount = parse_integer(&text).ok_or(Error::NotInteger)?;
             Ok(Lifetime::Until(Expiry::positive(name, amount, unit, is_absolute)?))
         }
@@ -410,15 +410,15 @@ fn getex(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     if arguments.is_empty() {
         return Ok(Command::String(StringCommand::Get { key }));
     }
-    let mut chosen = None;
+    let mut ttl = None;
     while !arguments.is_empty() {
         if arguments.keyword("persist") {
-            option(&mut chosen, "persist", Lifetime::Endless)?;
+            record_flag(&mut ttl, "persist", Lifetime::Endless)?;
         } else {
-            expiry_option(arguments, &mut chosen)?;
+            expiry_option(arguments, &mut ttl)?;
         }
     }
-    let expiry = match checked(arguments.name(), chosen)? {
+    let expiry = match resolve_ttl(arguments.name(), ttl)? {
         Lifetime::Until(expiry) => Some(expiry),
         Lifetime::Endless | Lifetime::Keep => None,
     };

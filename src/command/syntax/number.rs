@@ -16,10 +16,10 @@ const FRACTION_DIGITS: u32 = 17;
 
 /// A number with a fraction, never NaN.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Float(Form);
+pub struct Float(Repr);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Form {
+enum Repr {
     /// Exact.
     Decimal(Decimal),
     /// Too large or too long for a decimal, or infinite.
@@ -41,8 +41,8 @@ impl Float {
             return None;
         }
         if double.is_infinite() {
-            let is_word = !text.bytes().any(|byte| byte.is_ascii_digit());
-            return is_word.then_some(Self(Form::Double(double)));
+            let is_inf_literal = !text.bytes().any(|byte| byte.is_ascii_digit());
+            return is_inf_literal.then_some(Self(Repr::Double(double)));
         }
         let decimal = if text.contains(['e', 'E']) {
             Decimal::from_scientific(text).ok()
@@ -50,26 +50,26 @@ impl Float {
             text.parse().ok()
         };
         // A tiny number would be zero as a decimal.
-        let fits = decimal.filter(|decimal| decimal.is_zero() == (double == 0.0));
-        Some(Self(fits.map_or(Form::Double(double), Form::Decimal)))
+        let exact = decimal.filter(|decimal| decimal.is_zero() == (double == 0.0));
+        Some(Self(exact.map_or(Repr::Double(double), Repr::Decimal)))
     }
 
     /// Tells whether it is one of the two infinities.
     #[must_use]
     pub const fn is_infinite(self) -> bool {
-        matches!(self.0, Form::Double(double) if double.is_infinite())
+        matches!(self.0, Repr::Double(double) if double.is_infinite())
     }
 
     /// Adds two numbers; `None` when the sum is not finite.
     #[must_use]
     pub fn checked_add(self, other: Self) -> Option<Self> {
-        if let (Form::Decimal(one), Form::Decimal(two)) = (self.0, other.0)
+        if let (Repr::Decimal(one), Repr::Decimal(two)) = (self.0, other.0)
             && let Some(sum) = one.checked_add(two)
         {
-            return Some(Self(Form::Decimal(sum)));
+            return Some(Self(Repr::Decimal(sum)));
         }
         let sum = self.as_f64() + other.as_f64();
-        sum.is_finite().then_some(Self(Form::Double(sum)))
+        sum.is_finite().then_some(Self(Repr::Double(sum)))
     }
 
     /// Prints it without an exponent, with at most 17 digits behind the point and no zeros at the end.
@@ -77,8 +77,8 @@ impl Float {
     pub fn to_text(self) -> Bytes {
         let digits = FRACTION_DIGITS as usize;
         let text = match self.0 {
-            Form::Decimal(decimal) => decimal.round_dp(FRACTION_DIGITS).to_string(),
-            Form::Double(double) => format!("{double:.digits$}"),
+            Repr::Decimal(decimal) => decimal.round_dp(FRACTION_DIGITS).to_string(),
+            Repr::Double(double) => format!("{double:.digits$}"),
         };
         let text = match text.contains('.') {
             true => text.trim_end_matches('0').trim_end_matches('.'),
@@ -89,8 +89,8 @@ impl Float {
 
     fn as_f64(self) -> f64 {
         match self.0 {
-            Form::Decimal(decimal) => decimal.to_f64().unwrap_or(f64::INFINITY),
-            Form::Double(double) => double,
+            Repr::Decimal(decimal) => decimal.to_f64().unwrap_or(f64::INFINITY),
+            Repr::Double(double) => double,
         }
     }
 }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_float_is_refused() {
+    fn invalid_floats_are_rejected() {
         let long = "1".repeat(TEXT_MAX + 1);
         for text in
             ["", " 1", "1 ", "abc", "nan", "-nan", "1e", "1e400", "0x10", "1_000", "1.2.3", &long]
@@ -154,7 +154,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_can_be_read_back(
+        fn sums_round_trip_through_text(
             one in "-?[0-9]{1,40}(\\.[0-9]{0,40})?(e-?[0-9]{1,3})?",
             two in "-?[0-9]{1,20}(\\.[0-9]{0,20})?",
         ) {
@@ -162,8 +162,8 @@ mod tests {
                 && let Some(sum) = one.checked_add(two)
             {
                 let text = sum.to_text();
-                let again = Float::parse(&text).map(Float::to_text);
-                prop_assert_eq!(again, Some(text));
+                let reprinted = Float::parse(&text).map(Float::to_text);
+                prop_assert_eq!(reprinted, Some(text));
             }
         }
     }

@@ -18,7 +18,7 @@ pub const REPEATS_MAX: u64 = 1_048_576;
 pub(in crate::command) fn signed_count(arguments: &mut Arguments<'_>) -> Result<i64, Error> {
     let count = arguments.integer()?;
     if count == i64::MIN {
-        return Err(no_counterpart());
+        return Err(negation_overflow());
     }
     if count < 0 && count.unsigned_abs() > REPEATS_MAX {
         return Err(Error::Text(
@@ -29,7 +29,7 @@ pub(in crate::command) fn signed_count(arguments: &mut Arguments<'_>) -> Result<
 }
 
 /// Redis' text for the smallest integer, which cannot be negated.
-pub(in crate::command) const fn no_counterpart() -> Error {
+pub(in crate::command) const fn negation_overflow() -> Error {
     Error::text(
         "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
     )

@@ -27,7 +27,7 @@ use crate::rdb::{self, Stream, StreamId};
 use crate::time::{Timestamp, UnixOffset};
 
 /// What a line begins with that is no request: a value made by [`values`].
-const MADE: char = '@';
+const VALUE_PREFIX: char = '@';
 
 /// Those of them that are commands: the Redis port or the node makes them.
 const COMMANDS: &[&str] = &[
@@ -96,7 +96,7 @@ fn bridge() -> Command {
 }
 
 /// The opening of a session.
-fn open() -> Action {
+fn open_session() -> Action {
     let placement = Placement {
         name: "game-1".to_owned(),
         address: "127.0.0.1:7380".parse().unwrap(),
@@ -128,12 +128,12 @@ fn settle(session: SessionId) -> ListCommand {
 }
 
 fn exchange() -> BoundCommand {
-    let one = |field: &'static str, value: Option<&'static str>| Exchange {
+    let swap = |field: &'static str, value: Option<&'static str>| Exchange {
         field: field.into(),
         held: "v".into(),
         value: value.map(Bytes::from),
     };
-    BoundCommand::Exchange { key: "h".into(), fields: vec![one("f", Some("w")), one("g", None)] }
+    BoundCommand::Exchange { key: "h".into(), fields: vec![swap("f", Some("w")), swap("g", None)] }
 }
 
 fn publish() -> Command {
@@ -302,7 +302,7 @@ fn values() -> BTreeMap<&'static str, Bytes> {
         Reply::Blocked(WaitId { session, number: 5 }),
     ];
     BTreeMap::from([
-        ("@open", entry(open())),
+        ("@open", entry(open_session())),
         (
             "@batch",
             entry(Action::Batch { session, serial: 6, acknowledged: 4, requests: requests.into() }),
@@ -341,7 +341,7 @@ fn every_golden_line_holds() {
     values.extend(users());
     values.extend(eviction());
     values.extend(functions());
-    let mut written = String::new();
+    let mut output = String::new();
     let mut seen = BTreeSet::new();
     let mut level = Level::V0_2;
     for line in text.lines() {
@@ -349,11 +349,11 @@ fn every_golden_line_holds() {
             level = Level::new(number.parse().unwrap());
         }
         if line.is_empty() || line.starts_with('#') {
-            writeln!(written, "{line}").unwrap();
+            writeln!(output, "{line}").unwrap();
             continue;
         }
         let (request, expected) = line.split_once(" => ").unwrap_or((line, ""));
-        let bytes = match request.strip_prefix(MADE) {
+        let bytes = match request.strip_prefix(VALUE_PREFIX) {
             Some(_) => values.remove(request).unwrap_or_else(|| panic!("{request} is not made")),
             None => {
                 let command = command(request);
@@ -362,19 +362,19 @@ fn every_golden_line_holds() {
                 bytes
             }
         };
-        if !request.starts_with(MADE) || COMMANDS.contains(&request) {
+        if !request.starts_with(VALUE_PREFIX) || COMMANDS.contains(&request) {
             let needed = codec::decode::<Command>(&bytes).unwrap().level();
             assert_eq!(needed, level, "{request} must need the level that it came with");
             seen.insert(bytes[1..3].to_vec());
             seen.insert(bytes.iter().skip(1).take(3).copied().collect());
         }
-        writeln!(written, "{request} => {}", hex(&bytes)).unwrap();
+        writeln!(output, "{request} => {}", hex(&bytes)).unwrap();
         if std::env::var_os("QUORATE_GOLDEN").is_none() {
             assert_eq!(hex(&bytes), expected, "{request}");
         }
     }
     if std::env::var_os("QUORATE_GOLDEN").is_some() {
-        std::fs::write(path(), written).unwrap();
+        std::fs::write(path(), output).unwrap();
     }
     assert_eq!(values.keys().collect::<Vec<_>>(), Vec::<&&str>::new(), "without a golden line");
     let nested = |request| variants(&codec::encode(&command(request))[1..3]);

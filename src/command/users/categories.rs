@@ -58,7 +58,7 @@ impl Category {
     /// Tells whether a command is in it. A subcommand is named as in `config|get`.
     #[must_use]
     pub fn has(self, command: &str) -> bool {
-        traits(command).is_some_and(|traits| traits.is_in(self))
+        acl_spec(command).is_some_and(|acl| acl.is_in(self))
     }
 
     fn bit(self) -> u32 {
@@ -75,24 +75,24 @@ const ANY: u8 = 0;
 
 /// What rules need to know of a command.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Traits {
+pub(super) struct AclSpec {
     categories: u32,
     /// What it needs of its first key, and of the others.
     pub(super) keys: (u8, u8),
 }
 
-impl Traits {
+impl AclSpec {
     pub(super) fn is_in(self, category: Category) -> bool {
         self.categories & category.bit() != 0
     }
 }
 
 const NO_KEYS: (u8, u8) = (BOTH, BOTH);
-const LOOKS: (u8, u8) = (ANY, ANY);
+const METADATA: (u8, u8) = (ANY, ANY);
 const READS: (u8, u8) = (READ, READ);
 const WRITES: (u8, u8) = (WRITE, WRITE);
 /// Writes, and replies with what was there.
-const TAKES: (u8, u8) = (BOTH, BOTH);
+const UPDATES: (u8, u8) = (BOTH, BOTH);
 const MOVES: (u8, u8) = (BOTH, WRITE);
 const COPIES: (u8, u8) = (READ, WRITE);
 /// The destination stands first.
@@ -121,7 +121,7 @@ const ROWS: &[(&str, (u8, u8), &str)] = &[
     ),
     ("fast", NO_KEYS, "time"),
     ("read fast", NO_KEYS, "lolwut"),
-    ("read slow", LOOKS, "memory|usage"),
+    ("read slow", METADATA, "memory|usage"),
     ("slow dangerous", NO_KEYS, "info"),
     (
         "slow",
@@ -148,7 +148,7 @@ const ROWS: &[(&str, (u8, u8), &str)] = &[
          sentinel|ckquorum sentinel|get-master-addr-by-name sentinel|help sentinel|master \
          sentinel|masters sentinel|myid sentinel|replicas sentinel|sentinels sentinel|slaves",
     ),
-    ("fast transaction", LOOKS, "discard multi unwatch watch"),
+    ("fast transaction", METADATA, "discard multi unwatch watch"),
     ("slow transaction", NO_KEYS, "exec"),
     ("pubsub fast", NO_KEYS, "publish spublish quorate.subscriber"),
     (
@@ -160,7 +160,7 @@ const ROWS: &[(&str, (u8, u8), &str)] = &[
     ("pubsub slow blocking", NO_KEYS, "quorate.request"),
     (
         "slow scripting",
-        TAKES,
+        UPDATES,
         "eval evalsha fcall function|dump function|help function|kill function|list function|stats \
          script|debug script|exists script|flush script|help script|kill script|load",
     ),
@@ -171,11 +171,11 @@ const ROWS: &[(&str, (u8, u8), &str)] = &[
         "function|delete function|flush function|load function|restore",
     ),
     ("keyspace slow", NO_KEYS, "object|help"),
-    ("keyspace read fast", LOOKS, "dbsize exists touch type"),
+    ("keyspace read fast", METADATA, "dbsize exists touch type"),
     ("keyspace read fast", READS, "expiretime pexpiretime pttl ttl"),
     (
         "keyspace read slow",
-        LOOKS,
+        METADATA,
         "randomkey scan object|encoding object|freq object|idletime object|refcount",
     ),
     ("keyspace read slow", READS, "dump"),
@@ -186,45 +186,49 @@ const ROWS: &[(&str, (u8, u8), &str)] = &[
     ("keyspace write slow", COPIES, "copy"),
     ("keyspace write slow", MOVES, "rename"),
     ("keyspace write slow", WRITES, "del"),
-    ("keyspace write slow dangerous", TAKES, "flushall flushdb migrate"),
+    ("keyspace write slow dangerous", UPDATES, "flushall flushdb migrate"),
     ("keyspace write slow dangerous", WRITES, "restore restore-asking"),
     ("read set sortedset list slow dangerous", READS, "sort_ro"),
     ("write set sortedset list slow dangerous", COPIES, "sort"),
-    ("read string fast", LOOKS, "strlen"),
+    ("read string fast", METADATA, "strlen"),
     ("read string fast", READS, "digest get mget"),
     ("read string slow", READS, "getrange lcs substr"),
-    ("write string fast", TAKES, "decr decrby delifeq getdel getex getset incr incrby incrbyfloat"),
+    (
+        "write string fast",
+        UPDATES,
+        "decr decrby delifeq getdel getex getset incr incrby incrbyfloat",
+    ),
     ("write string fast", WRITES, "append delex setnx"),
     ("write string slow", WRITES, "mset msetex msetnx psetex set setex setrange"),
     ("read bitmap fast", READS, "bitfield_ro getbit"),
     ("read bitmap slow", READS, "bitcount bitpos"),
-    ("write bitmap slow", TAKES, "bitfield setbit"),
+    ("write bitmap slow", UPDATES, "bitfield setbit"),
     ("write bitmap slow", STORES, "bitop"),
-    ("read hash fast", LOOKS, "hexists hlen hstrlen"),
+    ("read hash fast", METADATA, "hexists hlen hstrlen"),
     ("read hash fast", READS, "hexpiretime hget hmget hpexpiretime hpttl httl"),
     ("read hash slow", READS, "hgetall hkeys hrandfield hscan hvals"),
-    ("write hash fast", TAKES, "hgetdel hgetex hincrby hincrbyfloat"),
+    ("write hash fast", UPDATES, "hgetdel hgetex hincrby hincrbyfloat"),
     (
         "write hash fast",
         WRITES,
         "hdel hexpire hexpireat hmset hpersist hpexpire hpexpireat hset hsetex hsetnx",
     ),
-    ("read list fast", LOOKS, "llen"),
+    ("read list fast", METADATA, "llen"),
     ("read list slow", READS, "lindex lpos lrange"),
-    ("write list fast", TAKES, "lpop rpop"),
+    ("write list fast", UPDATES, "lpop rpop"),
     ("write list fast", WRITES, "lpush lpushx rpush rpushx"),
-    ("write list slow", TAKES, "lmpop"),
+    ("write list slow", UPDATES, "lmpop"),
     ("write list slow", MOVES, "lmove rpoplpush"),
     ("write list slow", WRITES, "linsert lrem lset ltrim"),
-    ("write list slow blocking", TAKES, "blmpop blpop brpop"),
+    ("write list slow blocking", UPDATES, "blmpop blpop brpop"),
     ("write list slow blocking", MOVES, "blmove brpoplpush"),
-    ("read set fast", LOOKS, "scard sismember"),
+    ("read set fast", METADATA, "scard sismember"),
     ("read set fast", READS, "smismember"),
     ("read set slow", READS, "sdiff sinter sintercard smembers srandmember sscan sunion"),
     ("write set fast", MOVES, "smove spop"),
     ("write set fast", WRITES, "sadd srem"),
     ("write set slow", STORES, "sdiffstore sinterstore sunionstore"),
-    ("read sortedset fast", LOOKS, "zcard"),
+    ("read sortedset fast", METADATA, "zcard"),
     ("read sortedset fast", READS, "zcount zlexcount zmscore zrank zrevrank zscore"),
     (
         "read sortedset slow",
@@ -232,15 +236,15 @@ const ROWS: &[(&str, (u8, u8), &str)] = &[
         "zdiff zinter zintercard zrandmember zrange zrangebylex zrangebyscore zrevrange \
          zrevrangebylex zrevrangebyscore zscan zunion",
     ),
-    ("write sortedset fast", TAKES, "zincrby zpopmax zpopmin"),
+    ("write sortedset fast", UPDATES, "zincrby zpopmax zpopmin"),
     ("write sortedset fast", WRITES, "zadd zrem"),
-    ("write sortedset fast blocking", TAKES, "bzpopmax bzpopmin"),
-    ("write sortedset slow", TAKES, "zmpop"),
+    ("write sortedset fast blocking", UPDATES, "bzpopmax bzpopmin"),
+    ("write sortedset slow", UPDATES, "zmpop"),
     ("write sortedset slow", WRITES, "zremrangebylex zremrangebyrank zremrangebyscore"),
     ("write sortedset slow", STORES, "zdiffstore zinterstore zrangestore zunionstore"),
-    ("write sortedset slow blocking", TAKES, "bzmpop"),
+    ("write sortedset slow blocking", UPDATES, "bzmpop"),
     ("stream slow", NO_KEYS, "xgroup|help xinfo|help"),
-    ("read stream fast", LOOKS, "xlen"),
+    ("read stream fast", METADATA, "xlen"),
     (
         "read stream slow",
         READS,
@@ -264,17 +268,17 @@ const ROWS: &[(&str, (u8, u8), &str)] = &[
     ("write geo slow", STORES, "geoadd geosearchstore"),
 ];
 
-static BY_NAME: LazyLock<hashbrown::HashMap<&str, Traits>> = LazyLock::new(|| {
+static BY_NAME: LazyLock<hashbrown::HashMap<&str, AclSpec>> = LazyLock::new(|| {
     let mut all = hashbrown::HashMap::new();
     for &(names, keys, commands) in ROWS {
-        let found = names.split(' ').filter_map(|name| Category::find(name.as_bytes()));
-        let categories = found.fold(0, |bits, category| bits | category.bit());
-        all.extend(commands.split(' ').map(|command| (command, Traits { categories, keys })));
+        let parsed = names.split(' ').filter_map(|name| Category::find(name.as_bytes()));
+        let categories = parsed.fold(0, |bits, category| bits | category.bit());
+        all.extend(commands.split(' ').map(|command| (command, AclSpec { categories, keys })));
     }
     all
 });
 
-pub(super) fn traits(command: &str) -> Option<Traits> {
+pub(super) fn acl_spec(command: &str) -> Option<AclSpec> {
     BY_NAME.get(command).copied()
 }
 
@@ -292,7 +296,7 @@ mod tests {
     #[test]
     fn every_command_has_its_categories_once() {
         let names = table::everything().map(|spec| spec.name);
-        let missing: Vec<_> = names.filter(|name| traits(name).is_none()).collect();
+        let missing: Vec<_> = names.filter(|name| acl_spec(name).is_none()).collect();
         assert!(missing.is_empty(), "add a row to command/users/categories.rs for {missing:?}");
         assert_eq!(ROWS.iter().flat_map(|row| row.2.split(' ')).count(), BY_NAME.len());
         for name in ROWS.iter().flat_map(|row| row.0.split(' ')) {

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 
-use super::categories::{BOTH, READ, Traits, traits};
-use super::rules::{Commands, shown};
+use super::categories::{AclSpec, BOTH, READ, acl_spec};
+use super::rules::{Commands, printable};
 use super::user::{Selector, User, covers};
 use crate::command::table::{self, Spec};
 use crate::command::{Command, SortCommand, glob};
@@ -26,10 +26,10 @@ pub enum Denial {
 
 impl Denial {
     /// Redis' sentence, without a code. It does not repeat a key or a channel.
-    fn sentence(&self, user: &[u8]) -> String {
+    fn message(&self, user: &[u8]) -> String {
         match self {
             Self::Command(name) => {
-                format!("User {} has no permissions to run the '{name}' command", shown(user))
+                format!("User {} has no permissions to run the '{name}' command", printable(user))
             }
             Self::Key(_) => "No permissions to access a key".to_owned(),
             Self::Channel(_) => "No permissions to access a channel".to_owned(),
@@ -43,15 +43,15 @@ impl Denial {
     #[must_use]
     pub fn error(&self, user: &[u8]) -> String {
         let code = if matches!(self, Self::Sort(_)) { "ERR" } else { "NOPERM" };
-        format!("{code} {}", self.sentence(user))
+        format!("{code} {}", self.message(user))
     }
 
     /// The error for a script.
     #[must_use]
     pub fn error_in_script(&self, user: &[u8]) -> String {
-        let begin =
+        let prefix =
             if matches!(self, Self::Sort(_)) { "ERR" } else { "ERR ACL failure in script:" };
-        format!("{begin} {}", self.sentence(user))
+        format!("{prefix} {}", self.message(user))
     }
 
     /// The error in the reply to `EXEC`, for a command that was queued.
@@ -72,18 +72,18 @@ impl Denial {
     #[must_use]
     pub fn explanation(&self, user: &[u8]) -> String {
         let (name, kind) = match self {
-            Self::Key(key) => (shown(key), "key"),
-            Self::Channel(channel) => (shown(channel), "channel"),
-            Self::Command(_) | Self::Sort(_) => return self.sentence(user),
+            Self::Key(key) => (printable(key), "key"),
+            Self::Channel(channel) => (printable(channel), "channel"),
+            Self::Command(_) | Self::Sort(_) => return self.message(user),
         };
-        format!("User {} has no permissions to access the '{name}' {kind}", shown(user))
+        format!("User {} has no permissions to access the '{name}' {kind}", printable(user))
     }
 }
 
 /// What a request needs.
-struct Needs<'a> {
+struct AclRequest<'a> {
     spec: &'static Spec,
-    traits: Option<Traits>,
+    acl: Option<AclSpec>,
     words: &'a [Bytes],
     keys: Vec<Bytes>,
 }
@@ -109,12 +109,12 @@ impl User {
         }
         // A shard channel has a slot, but is no key.
         let keys = if spec.group == "pubsub" { Vec::new() } else { table::keys_of(words) };
-        let needs = Needs { spec, traits: traits(spec.name), words, keys };
+        let request = AclRequest { spec, acl: acl_spec(spec.name), words, keys };
         let mut closest = (0, Denial::Command(spec.name));
         for selector in self.all_selectors() {
-            match selector.check(&needs) {
+            match selector.check(&request) {
                 Ok(()) => return Ok(()),
-                Err(lack) if lack.0 > closest.0 => closest = lack,
+                Err(denial) if denial.0 > closest.0 => closest = denial,
                 Err(_) => {}
             }
         }
@@ -134,72 +134,74 @@ impl User {
 
 impl Selector {
     /// An error tells how many checks have passed.
-    fn check(&self, needs: &Needs<'_>) -> Result<(), (usize, Denial)> {
-        if !self.has_command(needs) {
-            return Err((0, Denial::Command(needs.spec.name)));
+    fn check(&self, request: &AclRequest<'_>) -> Result<(), (usize, Denial)> {
+        if !self.has_command(request) {
+            return Err((0, Denial::Command(request.spec.name)));
         }
-        let (first, others) = needs.access();
-        for (at, key) in needs.keys.iter().enumerate() {
+        let (first, others) = request.access();
+        for (at, key) in request.keys.iter().enumerate() {
             if !self.has_key(key, if at == 0 { first } else { others }) {
                 return Err((at + 1, Denial::Key(key.clone())));
             }
         }
-        let is_pattern = needs.spec.name == "psubscribe";
-        for (at, channel) in needs.channels().iter().enumerate() {
+        let is_pattern = request.spec.name == "psubscribe";
+        for (at, channel) in request.channels().iter().enumerate() {
             if !self.has_channel(channel, is_pattern) {
                 return Err((at + 1, Denial::Channel(channel.clone())));
             }
         }
-        match needs.sort_pattern() {
+        match request.sort_pattern() {
             Some(option) if !self.reads_all_keys() => Err((usize::MAX, Denial::Sort(option))),
             _ => Ok(()),
         }
     }
 
-    fn has_command(&self, needs: &Needs<'_>) -> bool {
-        let name = needs.spec.name;
-        let is_meant = |(is_allowed, commands): &&(bool, Commands)| match commands {
-            Commands::Category(it) => needs.traits.map_or(!*is_allowed, |own| own.is_in(*it)),
-            Commands::Named(own) => covers(own, name),
-            Commands::WithArgument(own, argument) => {
-                own == name
-                    && needs.words.get(1).is_some_and(|it| it.eq_ignore_ascii_case(argument))
+    fn has_command(&self, request: &AclRequest<'_>) -> bool {
+        let name = request.spec.name;
+        let applies = |(is_allowed, commands): &&(bool, Commands)| match commands {
+            Commands::Category(it) => request.acl.map_or(!*is_allowed, |acl| acl.is_in(*it)),
+            Commands::Named(command) => covers(command, name),
+            Commands::WithArgument(command, argument) => {
+                command == name
+                    && request.words.get(1).is_some_and(|it| it.eq_ignore_ascii_case(argument))
             }
         };
-        self.commands.iter().rev().find(is_meant).map_or(self.has_all_commands, |rule| rule.0)
+        self.commands.iter().rev().find(applies).map_or(self.has_all_commands, |rule| rule.0)
     }
 
     fn has_key(&self, key: &[u8], needed: u8) -> bool {
-        let allows =
-            |(pattern, own): &(Bytes, u8)| own & needed == needed && glob::matches(pattern, key);
+        let allows = |(pattern, access): &(Bytes, u8)| {
+            access & needed == needed && glob::matches(pattern, key)
+        };
         self.has_all_keys || self.keys.iter().any(allows)
     }
 
     fn reads_all_keys(&self) -> bool {
-        self.has_all_keys || self.keys.iter().any(|(it, own)| **it == *b"*" && own & READ != 0)
+        self.has_all_keys
+            || self.keys.iter().any(|(it, access)| **it == *b"*" && access & READ != 0)
     }
 
     /// A pattern must equal a rule, because it stands for many channels.
     fn has_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         let allows =
-            |own: &Bytes| if is_pattern { **own == *name } else { glob::matches(own, name) };
+            |rule: &Bytes| if is_pattern { **rule == *name } else { glob::matches(rule, name) };
         self.has_all_channels || self.channels.iter().any(allows)
     }
 }
 
-impl Needs<'_> {
+impl AclRequest<'_> {
     /// What it needs of its first key, and of the others.
     fn access(&self) -> (u8, u8) {
         let has = |from: usize, options: &[&str]| {
-            let is =
+            let is_option =
                 |word: &Bytes| options.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
-            self.words.iter().skip(from).any(is)
+            self.words.iter().skip(from).any(is_option)
         };
         match self.spec.name {
             "set" if has(3, &["get", "ifeq", "ifne", "ifdeq", "ifdne"]) => (BOTH, BOTH),
             "delex" if self.words.len() > 2 => (BOTH, BOTH),
             "bitfield" if !has(2, &["set", "incrby"]) => (READ, READ),
-            _ => self.traits.map_or((BOTH, BOTH), |traits| traits.keys),
+            _ => self.acl.map_or((BOTH, BOTH), |acl| acl.keys),
         }
     }
 

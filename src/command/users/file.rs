@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::USERS_MAX;
-use super::rules::{Mistake, PasswordHash, Rules, check_name, shown};
+use super::rules::{PasswordHash, RuleError, Rules, check_name, printable};
 use super::user::User;
 use crate::codec;
 use crate::command::Error;
@@ -31,7 +31,8 @@ impl UsersFile {
         let mut users = BTreeMap::new();
         for (number, line) in (1_u64..).zip(text.lines()) {
             if !line.trim().is_empty() && !line.trim().starts_with('#') {
-                add(line, &mut users).map_err(|why| format!("line {number}: {why}"))?;
+                parse_line(line, &mut users)
+                    .map_err(|reason| format!("line {number}: {reason}"))?;
             }
         }
         let hash = PasswordHash::of(&codec::encode(&users)).0;
@@ -40,22 +41,22 @@ impl UsersFile {
     }
 }
 
-fn add(line: &str, users: &mut BTreeMap<Bytes, User>) -> Result<(), String> {
+fn parse_line(line: &str, users: &mut BTreeMap<Bytes, User>) -> Result<(), String> {
     let words: Vec<Bytes> = line.split_ascii_whitespace().map(|it| it.to_owned().into()).collect();
     let (name, rules) = match &words[..] {
         [first, name, rules @ ..] if **first == *b"user" => (name, rules),
         _ => return Err("it must begin with `user` and a name".to_owned()),
     };
-    let plain = |error: Error| error.to_string().replacen("ERR ", "", 1);
-    check_name(name).map_err(plain)?;
-    let user = Rules::read(rules).and_then(|rules| User::default().changed(&rules));
-    let user = user.map_err(|mistake| match mistake {
-        Mistake::Rule(_, why) => format!("a rule is wrong: {why}"),
-        Mistake::Unmatched(_) => "a selector lacks its `)`".to_owned(),
-        Mistake::TooLarge(_) => plain(mistake.into()),
+    let message = |error: Error| error.to_string().replacen("ERR ", "", 1);
+    check_name(name).map_err(message)?;
+    let user = Rules::read(rules).and_then(|rules| User::default().with_rules(&rules));
+    let user = user.map_err(|error| match error {
+        RuleError::Rule(_, reason) => format!("a rule is wrong: {reason}"),
+        RuleError::Unmatched(_) => "a selector lacks its `)`".to_owned(),
+        RuleError::TooLarge(_) => message(error.into()),
     })?;
     if users.insert(name.clone(), user).is_some() {
-        return Err(format!("the user '{}' is defined twice", shown(name)));
+        return Err(format!("the user '{}' is defined twice", printable(name)));
     }
     if users.len() > USERS_MAX {
         return Err(format!("the number of users exceeds the limit of {USERS_MAX}"));

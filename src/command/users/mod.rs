@@ -18,7 +18,7 @@ pub use self::categories::Category;
 pub use self::check::Denial;
 pub use self::file::UsersFile;
 pub use self::rules::{PasswordHash, Rules};
-pub(crate) use self::rules::{check_name, shown};
+pub(crate) use self::rules::{check_name, printable};
 pub use self::user::{Selector, User};
 use super::{ClusterCommand, Command, Error, Operation, Reply, Request};
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::categories::{BOTH, Category, READ, WRITE, is_container, traits};
+use super::categories::{BOTH, Category, READ, WRITE, acl_spec, is_container};
 use super::user::{Selector, USER_BYTES_MAX};
 use crate::command::Error;
 
@@ -45,8 +45,8 @@ impl PasswordHash {
 
 impl PartialEq for PasswordHash {
     fn eq(&self, other: &Self) -> bool {
-        let differences = self.0.iter().zip(other.0).map(|(own, other)| own ^ other);
-        differences.fold(0, |all, one| std::hint::black_box(all | one)) == 0
+        let differences = self.0.iter().zip(other.0).map(|(byte, other)| byte ^ other);
+        differences.fold(0, |acc, diff| std::hint::black_box(acc | diff)) == 0
     }
 }
 
@@ -78,12 +78,12 @@ pub(super) enum Rule {
     Reset,
     ClearSelectors,
     AddSelector(Selector),
-    Right(Right),
+    Right(Permission),
 }
 
 /// A rule that may also stand in a selector.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Right {
+pub(super) enum Permission {
     AllKeys(bool),
     Keys(Bytes, u8),
     AllChannels(bool),
@@ -104,7 +104,7 @@ pub(super) enum Commands {
 
 /// What is wrong with rules.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Mistake {
+pub(super) enum RuleError {
     /// The rule as it may be shown, and the reason.
     Rule(String, &'static str),
     /// The first word of a selector that does not end.
@@ -112,16 +112,16 @@ pub(super) enum Mistake {
     TooLarge(usize),
 }
 
-impl From<Mistake> for Error {
-    fn from(mistake: Mistake) -> Self {
-        let text = match mistake {
-            Mistake::Rule(rule, why) => {
-                format!("ERR Error in ACL SETUSER modifier '{rule}': {why}")
+impl From<RuleError> for Error {
+    fn from(error: RuleError) -> Self {
+        let text = match error {
+            RuleError::Rule(rule, reason) => {
+                format!("ERR Error in ACL SETUSER modifier '{rule}': {reason}")
             }
-            Mistake::Unmatched(rule) => {
+            RuleError::Unmatched(rule) => {
                 format!("ERR Unmatched parenthesis in acl selector starting at '{rule}'.")
             }
-            Mistake::TooLarge(size) => {
+            RuleError::TooLarge(size) => {
                 format!("ERR rules of {size} bytes exceed the limit of {USER_BYTES_MAX} for a user")
             }
         };
@@ -138,21 +138,21 @@ impl Rules {
         Ok(Self::read(words)?)
     }
 
-    pub(super) fn read(words: &[Bytes]) -> Result<Self, Mistake> {
+    pub(super) fn read(words: &[Bytes]) -> Result<Self, RuleError> {
         let size = words.iter().map(Bytes::len).fold(0, usize::saturating_add);
         if size > USER_BYTES_MAX {
-            return Err(Mistake::TooLarge(size));
+            return Err(RuleError::TooLarge(size));
         }
         let (mut rules, mut words) = (Vec::new(), words.iter());
         while let Some(first) = words.next() {
-            let mut whole = first.to_vec();
-            while whole.starts_with(b"(") && !whole.ends_with(b")") {
-                let more = words.next().ok_or_else(|| Mistake::Unmatched(redacted(first)))?;
-                whole.push(b' ');
-                whole.extend_from_slice(more);
+            let mut text = first.to_vec();
+            while text.starts_with(b"(") && !text.ends_with(b")") {
+                let next = words.next().ok_or_else(|| RuleError::Unmatched(redacted(first)))?;
+                text.push(b' ');
+                text.extend_from_slice(next);
             }
-            if !whole.is_empty() {
-                rules.push(rule(&whole).map_err(|why| Mistake::Rule(redacted(&whole), why))?);
+            if !text.is_empty() {
+                rules.push(rule(&text).map_err(|reason| RuleError::Rule(redacted(&text), reason))?);
             }
         }
         Ok(Self(rules))
@@ -176,26 +176,26 @@ fn rule(word: &[u8]) -> Result<Rule, &'static str> {
         (_, [b'(', inner @ .., b')']) => {
             let mut selector = Selector::default();
             for word in inner.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()) {
-                selector.apply(&right(word)?)?;
+                selector.apply(&permission(word)?)?;
             }
             Rule::AddSelector(selector)
         }
-        _ => Rule::Right(right(word)?),
+        _ => Rule::Right(permission(word)?),
     })
 }
 
-fn right(word: &[u8]) -> Result<Right, &'static str> {
+fn permission(word: &[u8]) -> Result<Permission, &'static str> {
     Ok(match (&word.to_ascii_lowercase()[..], word) {
-        (b"allkeys" | b"~*", _) => Right::AllKeys(true),
-        (b"resetkeys", _) => Right::AllKeys(false),
-        (b"allchannels" | b"&*", _) => Right::AllChannels(true),
-        (b"resetchannels", _) => Right::AllChannels(false),
-        (b"allcommands" | b"+@all", _) => Right::AllCommands(true),
-        (b"nocommands" | b"-@all", _) => Right::AllCommands(false),
-        ([b'+', name @ ..], _) => Right::Commands(true, commands(name, true)?),
-        ([b'-', name @ ..], _) => Right::Commands(false, commands(name, false)?),
-        (_, [b'&', rest @ ..]) => Right::Channels(pattern(rest)?),
-        (_, [b'~', rest @ ..]) => Right::Keys(pattern(rest)?, BOTH),
+        (b"allkeys" | b"~*", _) => Permission::AllKeys(true),
+        (b"resetkeys", _) => Permission::AllKeys(false),
+        (b"allchannels" | b"&*", _) => Permission::AllChannels(true),
+        (b"resetchannels", _) => Permission::AllChannels(false),
+        (b"allcommands" | b"+@all", _) => Permission::AllCommands(true),
+        (b"nocommands" | b"-@all", _) => Permission::AllCommands(false),
+        ([b'+', name @ ..], _) => Permission::Commands(true, commands(name, true)?),
+        ([b'-', name @ ..], _) => Permission::Commands(false, commands(name, false)?),
+        (_, [b'&', rest @ ..]) => Permission::Channels(pattern(rest)?),
+        (_, [b'~', rest @ ..]) => Permission::Keys(pattern(rest)?, BOTH),
         (_, [b'%', rest @ ..]) => {
             let mut parts = rest.splitn(2, |byte| *byte == b'~');
             let letters = parts.next().filter(|letters| !letters.is_empty()).ok_or(SYNTAX)?;
@@ -204,7 +204,7 @@ fn right(word: &[u8]) -> Result<Right, &'static str> {
                 b'w' | b'W' => Ok(access | WRITE),
                 _ => Err(SYNTAX),
             })?;
-            Right::Keys(pattern(parts.next().unwrap_or_default())?, access)
+            Permission::Keys(pattern(parts.next().unwrap_or_default())?, access)
         }
         _ => return Err(SYNTAX),
     })
@@ -215,7 +215,7 @@ fn commands(name: &[u8], is_allowed: bool) -> Result<Commands, &'static str> {
         return Category::find(category).map(Commands::Category).ok_or(UNKNOWN);
     }
     let known = |name: &[u8]| {
-        let name = std::str::from_utf8(name).ok().filter(|name| traits(name).is_some());
+        let name = std::str::from_utf8(name).ok().filter(|name| acl_spec(name).is_some());
         name.map(str::to_owned).ok_or(UNKNOWN)
     };
     if let Ok(name) = known(name) {
@@ -259,14 +259,14 @@ pub(crate) fn check_name(name: &[u8]) -> Result<(), Error> {
 }
 
 /// The beginning of a client's word, for one line of text.
-pub(crate) fn shown(word: &[u8]) -> String {
+pub(crate) fn printable(word: &[u8]) -> String {
     String::from_utf8_lossy(word.get(..NAME_MAX).unwrap_or(word)).replace(['\r', '\n'], " ")
 }
 
 /// A rule up to where a password may begin. One behind `#` or `!` is a password given in place of its hash.
 fn redacted(rule: &[u8]) -> String {
-    let rule = shown(rule);
+    let rule = printable(rule);
     let begin = rule.find(['>', '<']).or_else(|| rule.starts_with(['#', '!']).then_some(0));
-    let kept = begin.and_then(|begin| rule.get(..=begin));
-    kept.map_or_else(|| rule.clone(), |kept| format!("{kept}(redacted)"))
+    let prefix = begin.and_then(|begin| rule.get(..=begin));
+    prefix.map_or_else(|| rule.clone(), |prefix| format!("{prefix}(redacted)"))
 }

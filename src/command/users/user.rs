@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::categories::{READ, WRITE};
-use super::rules::{Commands, Mistake, PasswordHash, Right, Rule, Rules, shown};
+use super::rules::{Commands, PasswordHash, Permission, Rule, RuleError, Rules, printable};
 use crate::codec;
 use crate::command::Error;
 
@@ -71,17 +71,17 @@ impl User {
     /// # Errors
     /// With Redis' text when a rule does not fit those before it, and when the user gets too large.
     pub fn with(&self, rules: &Rules) -> Result<Self, Error> {
-        Ok(self.changed(rules)?)
+        Ok(self.with_rules(rules)?)
     }
 
-    pub(super) fn changed(&self, rules: &Rules) -> Result<Self, Mistake> {
+    pub(super) fn with_rules(&self, rules: &Rules) -> Result<Self, RuleError> {
         let mut user = self.clone();
         rules.0.iter().try_for_each(|rule| user.apply(rule))?;
         let size = codec::size_of(&user);
-        if size > USER_BYTES_MAX { Err(Mistake::TooLarge(size)) } else { Ok(user) }
+        if size > USER_BYTES_MAX { Err(RuleError::TooLarge(size)) } else { Ok(user) }
     }
 
-    fn apply(&mut self, rule: &Rule) -> Result<(), Mistake> {
+    fn apply(&mut self, rule: &Rule) -> Result<(), RuleError> {
         match rule {
             Rule::Enable(is_enabled) => self.is_enabled = *is_enabled,
             Rule::NoPassword | Rule::ResetPasswords => {
@@ -97,10 +97,11 @@ impl User {
             }
             Rule::RemovePassword(hash) => {
                 if !self.passwords.contains(hash) {
-                    let why = "The password you are trying to remove from the user does not exist";
-                    return Err(Mistake::Rule("<(redacted)".to_owned(), why));
+                    let reason =
+                        "The password you are trying to remove from the user does not exist";
+                    return Err(RuleError::Rule("<(redacted)".to_owned(), reason));
                 }
-                self.passwords.retain(|own| own != hash);
+                self.passwords.retain(|stored| stored != hash);
             }
             Rule::SkipSanitizing(skips) => self.skips_sanitizing = *skips,
             Rule::Reset => {
@@ -108,9 +109,9 @@ impl User {
             }
             Rule::ClearSelectors => self.selectors.clear(),
             Rule::AddSelector(selector) => self.selectors.push(selector.clone()),
-            Rule::Right(right) => {
-                let wrong = |why| Mistake::Rule(shown(&right.text()), why);
-                self.root.apply(right).map_err(wrong)?;
+            Rule::Right(permission) => {
+                let to_error = |reason| RuleError::Rule(printable(&permission.text()), reason);
+                self.root.apply(permission).map_err(to_error)?;
             }
         }
         Ok(())
@@ -121,7 +122,7 @@ impl User {
     #[must_use]
     pub fn accepts(&self, password: Option<PasswordHash>, port: Option<PasswordHash>) -> bool {
         let all = self.passwords(port);
-        let matching = all.iter().filter(|own| Some(**own) == password).count();
+        let matching = all.iter().filter(|stored| Some(**stored) == password).count();
         self.is_enabled && (matching > 0 || self.is_open(port))
     }
 
@@ -169,34 +170,34 @@ impl User {
 }
 
 impl Selector {
-    pub(super) fn apply(&mut self, right: &Right) -> Result<(), &'static str> {
-        match right {
-            Right::AllKeys(has_all) => (self.has_all_keys, self.keys) = (*has_all, Vec::new()),
-            Right::Keys(..) if self.has_all_keys => {
+    pub(super) fn apply(&mut self, permission: &Permission) -> Result<(), &'static str> {
+        match permission {
+            Permission::AllKeys(has_all) => (self.has_all_keys, self.keys) = (*has_all, Vec::new()),
+            Permission::Keys(..) if self.has_all_keys => {
                 return Err(
                     "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. Try 'resetkeys' to start with an empty list of patterns",
                 );
             }
-            Right::Keys(pattern, access) => {
-                match self.keys.iter_mut().find(|(own, _)| own == pattern) {
-                    Some((_, own)) => *own |= access,
+            Permission::Keys(pattern, access) => {
+                match self.keys.iter_mut().find(|(existing, _)| existing == pattern) {
+                    Some((_, granted)) => *granted |= access,
                     None => self.keys.push((pattern.clone(), *access)),
                 }
             }
-            Right::AllChannels(has_all) => {
+            Permission::AllChannels(has_all) => {
                 (self.has_all_channels, self.channels) = (*has_all, Vec::new());
             }
-            Right::Channels(_) if self.has_all_channels => {
+            Permission::Channels(_) if self.has_all_channels => {
                 return Err(
                     "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any effect. Try 'resetchannels' to start with an empty list of channels",
                 );
             }
-            Right::Channels(pattern) if self.channels.contains(pattern) => {}
-            Right::Channels(pattern) => self.channels.push(pattern.clone()),
-            Right::AllCommands(has_all) => {
+            Permission::Channels(pattern) if self.channels.contains(pattern) => {}
+            Permission::Channels(pattern) => self.channels.push(pattern.clone()),
+            Permission::AllCommands(has_all) => {
                 (self.has_all_commands, self.commands) = (*has_all, Vec::new());
             }
-            Right::Commands(is_allowed, commands) => {
+            Permission::Commands(is_allowed, commands) => {
                 self.commands.retain(|(_, earlier)| !commands.replaces(earlier));
                 self.commands.push((*is_allowed, commands.clone()));
             }
@@ -207,16 +208,21 @@ impl Selector {
     /// Its rules for commands, keys and channels, as `ACL GETUSER` shows them.
     #[must_use]
     pub fn texts(&self) -> [Vec<u8>; 3] {
-        let joined = |first: Option<Right>, rest: Vec<Right>| {
-            first.iter().chain(&rest).map(Right::text).collect::<Vec<_>>().join(&b' ')
+        let joined = |first: Option<Permission>, rest: Vec<Permission>| {
+            first.iter().chain(&rest).map(Permission::text).collect::<Vec<_>>().join(&b' ')
         };
-        let commands = self.commands.iter().cloned().map(|(is, it)| Right::Commands(is, it));
-        let keys = self.keys.iter().cloned().map(|(pattern, access)| Right::Keys(pattern, access));
-        let channels = self.channels.iter().cloned().map(Right::Channels);
+        let commands =
+            self.commands.iter().cloned().map(|(allow, it)| Permission::Commands(allow, it));
+        let keys =
+            self.keys.iter().cloned().map(|(pattern, access)| Permission::Keys(pattern, access));
+        let channels = self.channels.iter().cloned().map(Permission::Channels);
         [
-            joined(Some(Right::AllCommands(self.has_all_commands)), commands.collect()),
-            joined(self.has_all_keys.then_some(Right::AllKeys(true)), keys.collect()),
-            joined(self.has_all_channels.then_some(Right::AllChannels(true)), channels.collect()),
+            joined(Some(Permission::AllCommands(self.has_all_commands)), commands.collect()),
+            joined(self.has_all_keys.then_some(Permission::AllKeys(true)), keys.collect()),
+            joined(
+                self.has_all_channels.then_some(Permission::AllChannels(true)),
+                channels.collect(),
+            ),
         ]
     }
 
@@ -232,8 +238,8 @@ impl Commands {
     /// Tells whether an earlier rule has no effect any more behind this one.
     fn replaces(&self, earlier: &Self) -> bool {
         match (self, earlier) {
-            (Self::Named(own), Self::Named(name) | Self::WithArgument(name, _)) => {
-                covers(own, name)
+            (Self::Named(command), Self::Named(name) | Self::WithArgument(name, _)) => {
+                covers(command, name)
             }
             _ => self == earlier,
         }
@@ -241,14 +247,14 @@ impl Commands {
 }
 
 /// Tells whether `name` is the command `own`, or one of its subcommands.
-pub(super) fn covers(own: &str, name: &str) -> bool {
-    name.strip_prefix(own).is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
+pub(super) fn covers(command: &str, name: &str) -> bool {
+    name.strip_prefix(command).is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
 }
 
-impl Right {
+impl Permission {
     fn text(&self) -> Vec<u8> {
         let sign = |is_allowed: &bool| if *is_allowed { '+' } else { '-' };
-        let (begin, rest): (String, &[u8]) = match self {
+        let (prefix, rest): (String, &[u8]) = match self {
             Self::AllKeys(true) => ("~*".to_owned(), &[]),
             Self::AllKeys(false) => ("resetkeys".to_owned(), &[]),
             Self::Keys(pattern, READ) => ("%R~".to_owned(), pattern),
@@ -259,15 +265,17 @@ impl Right {
             Self::AllChannels(true) => ("&*".to_owned(), &[]),
             Self::AllChannels(false) => ("resetchannels".to_owned(), &[]),
             Self::Channels(pattern) => ("&".to_owned(), pattern),
-            Self::AllCommands(is) => (format!("{}@all", sign(is)), &[]),
-            Self::Commands(is, Commands::Category(category)) => {
-                (format!("{}@", sign(is)), category.name().as_bytes())
+            Self::AllCommands(allow) => (format!("{}@all", sign(allow)), &[]),
+            Self::Commands(allow, Commands::Category(category)) => {
+                (format!("{}@", sign(allow)), category.name().as_bytes())
             }
-            Self::Commands(is, Commands::Named(name)) => (sign(is).to_string(), name.as_bytes()),
-            Self::Commands(is, Commands::WithArgument(name, argument)) => {
-                (format!("{}{name}|", sign(is)), argument)
+            Self::Commands(allow, Commands::Named(name)) => {
+                (sign(allow).to_string(), name.as_bytes())
+            }
+            Self::Commands(allow, Commands::WithArgument(name, argument)) => {
+                (format!("{}{name}|", sign(allow)), argument)
             }
         };
-        [begin.as_bytes(), rest].concat()
+        [prefix.as_bytes(), rest].concat()
     }
 }

@@ -13,23 +13,23 @@ use crate::consensus::replica::shared::Replica;
 use crate::ids::NodeId;
 
 /// However low the limit is, a node with a link may lag by so many bytes: that much can be in flight.
-const KEPT_MIN: usize = 8 << 20;
+const RETAINED_BYTES_MIN: usize = 8 << 20;
 /// Small values take so many times as much in memory as on the disk, by which a durable log counts them.
 const MEMORY_PER_DISK: usize = 4;
-const WARN_EVERY: Duration = Duration::from_secs(60);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What the checks remember.
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
-    warned: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
 /// How large the log may grow for a node with a link. A large snapshot takes long to send. Without the entries that were
 /// written meanwhile, its receiver needs the next one, and so on.
-fn kept_max(replica: &Replica) -> usize {
+fn retained_max(replica: &Replica) -> usize {
     let state = replica.state.with(|keyspace| keyspace.usage().used);
     let state = usize::try_from(state).unwrap_or(usize::MAX);
-    KEPT_MIN.max(if replica.log.is_durable() { state / MEMORY_PER_DISK } else { state })
+    RETAINED_BYTES_MIN.max(if replica.log.is_durable() { state / MEMORY_PER_DISK } else { state })
 }
 
 impl Compaction {
@@ -37,42 +37,44 @@ impl Compaction {
     /// lag a little. A snapshot that stays in memory costs but a moment, and is taken at a third of that size.
     pub(crate) async fn trim_log(&mut self, shared: &Observers) {
         let replica = &*shared.replica;
-        let most =
+        let limit =
             usize::try_from(replica.config.snapshot_log_bytes.as_u64()).unwrap_or(usize::MAX);
         let size = replica.log.size().1;
-        if size <= if replica.log.is_durable() { most } else { most / 3 } {
+        if size <= if replica.log.is_durable() { limit } else { limit / 3 } {
             return;
         }
-        let Some(mut purge_to) = replica.log.index_before_last(most / 4) else {
+        let Some(mut purge_to) = replica.log.index_before_last(limit / 4) else {
             return;
         };
-        let (members, taken) = (shared.replicated(), replica.snapshot_index());
-        let (twice, linked) = (most.saturating_mul(2), replica.links.transport.linked());
+        let (members, snapshot_index) = (shared.match_indexes(), replica.snapshot_index());
+        let (twice, linked) = (limit.saturating_mul(2), replica.links.transport.linked());
         let members =
             members.into_iter().filter(|(id, _)| size <= twice || linked.borrow().contains(id));
-        let fed = shared.followers.needed().into_iter().map(|next| (None, next.saturating_sub(1)));
-        let needs: Vec<_> = members.map(|(id, index)| (Some(id), index)).chain(fed).collect();
+        let observers =
+            shared.followers.next_indexes().into_iter().map(|next| (None, next.saturating_sub(1)));
+        let needs: Vec<_> = members.map(|(id, index)| (Some(id), index)).chain(observers).collect();
         // A full log gives up the nodes that need more than half of it.
-        let kept = twice.max(kept_max(replica));
-        let given_up = if size > kept { replica.log.index_before_last(kept / 2) } else { None };
+        let retained = twice.max(retained_max(replica));
+        let cutoff =
+            if size > retained { replica.log.index_before_last(retained / 2) } else { None };
         for (node, index) in needs {
-            if Some(index) >= given_up {
+            if Some(index) >= cutoff {
                 purge_to = purge_to.min(index);
-            } else if index < taken {
+            } else if index < snapshot_index {
                 self.warn(node, size);
             }
         }
         // A stopped engine is reported where it stops.
-        let _stopped = replica.raft().trigger().purge_log(purge_to.min(taken)).await;
-        replica.links.note_purge(purge_to.min(taken));
-        if taken < purge_to {
+        let _stopped = replica.raft().trigger().purge_log(purge_to.min(snapshot_index)).await;
+        replica.links.announce_purge(purge_to.min(snapshot_index));
+        if snapshot_index < purge_to {
             let _stopped = replica.raft().trigger().snapshot().await;
         }
     }
 
     fn warn(&mut self, node: Option<NodeId>, log_bytes: usize) {
-        if self.warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
-            self.warned = Some(Instant::now());
+        if self.last_warning.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
+            self.last_warning = Some(Instant::now());
             tracing::warn!(
                 node = node.map(tracing::field::display),
                 log_bytes,

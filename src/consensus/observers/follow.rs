@@ -19,36 +19,38 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{Instant, timeout};
 
-use super::intake::{Begin, Intake};
-use super::pulse;
+use super::idle_timer;
+use super::intake::{Intake, PartialSnapshot};
 use super::shared::Observers;
-use super::sources::{self, Attempt, Field, Stand};
+use super::sources::{self, Attempt, Candidates, RoleStatus};
 use crate::codec;
 use crate::consensus::replica::raft::{Vote, foreign_id};
-use crate::consensus::replica::wire::{Alive, Answer, Begun, Call, Supply, Wish};
+use crate::consensus::replica::wire::{
+    Answer, Call, FollowRequest, RelayFrame, ResumePoint, SourceStatus,
+};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId};
 use crate::time::beat;
 use crate::transport::{Class, FrameReceiver, Peer};
 
 /// How long it may take to open a stream to a source.
-const OPEN_MAX: Duration = Duration::from_secs(1);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait when no source takes this node on.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How many heartbeats may pass without a byte from the source.
 const SILENT_HEARTBEATS: u32 = 10;
 /// After how long a source in another region is left for a close one.
-const CLOSER_AFTER: Duration = Duration::from_secs(20);
+const FAR_SOURCE_GRACE: Duration = Duration::from_secs(20);
 /// Frames above this may take a while over a slow link, in bytes.
-const LARGE: usize = 64 * 1024;
+const LARGE_FRAME_BYTES: usize = 64 * 1024;
 
 impl Observers {
     fn must_follow(&self) -> bool {
-        sources::must_follow(&Stand {
+        sources::must_follow(&RoleStatus {
             has_formation: self.replica.links.formation().is_some(),
             leads: self.replica.is_leader(),
             votes: self.replica.votes(),
-            heard: self.contact.heard(),
+            silence: self.contact.silence(),
             election_max: self.replica.timing().election_max,
         })
     }
@@ -56,45 +58,45 @@ impl Observers {
     /// Has the leader step into a later term than one that a removed node has voted in: that node
     /// refuses whatever comes under an earlier vote, and only its own old group would ever have
     /// told the leader.
-    pub(crate) async fn outrun(&self, node: NodeId, vote: Vote) -> Answer {
-        let own = self.replica.raft().server_metrics().borrow_watched().vote;
+    pub(crate) async fn advance_term(&self, node: NodeId, vote: Vote) -> Answer {
+        let own_vote = self.replica.raft().server_metrics().borrow_watched().vote;
         if !self.replica.is_leader()
             || self.replica.is_voter(node)
-            || vote.leader_id <= own.leader_id
+            || vote.leader_id <= own_vote.leader_id
         {
             return Answer::Refused { reason: "not called for".to_owned() };
         }
         let others = self.replica.voters().into_iter().filter(|id| *id != self.replica.node);
         let alive = others.filter(|id| self.replica.is_alive(*id, Duration::from_secs(1)));
-        let Some(heir) = alive.min_by_key(|id| self.replica.answered(*id)) else {
+        let Some(successor) = alive.min_by_key(|id| self.replica.last_ack_age(*id)) else {
             return Answer::Refused { reason: "no other voter to lead in a later term".to_owned() };
         };
-        tracing::warn!(%node, %vote, %heir, "handing over, for a removed node has voted in a later term");
+        tracing::warn!(%node, %vote, %successor, "handing over, for a removed node has voted in a later term");
         // A stopped engine is reported where it stops.
-        let _is_running = self.replica.transfer_to(heir).await;
+        let _is_running = self.replica.transfer_to(successor).await;
         Answer::Done
     }
 
     /// Asks the leader that a source tells of to outrun this node's vote, if that is in its way.
-    async fn ask_to_outrun(&self, alive: Alive) {
-        let own = self.replica.raft().server_metrics().borrow_watched().vote;
-        let is_ahead = !own.committed && own.leader_id > alive.vote.leader_id;
+    async fn request_later_term(&self, alive: SourceStatus) {
+        let own_vote = self.replica.raft().server_metrics().borrow_watched().vote;
+        let is_ahead = !own_vote.committed && own_vote.leader_id > alive.vote.leader_id;
         let leader = alive.vote.leader_id.node_id;
         if !is_ahead || !alive.vote.committed {
             return;
         }
         if let Some(placement) = self.placement_of(leader) {
-            let call = Call::Outrun { node: self.replica.node, vote: own };
+            let call = Call::AdvanceTerm { node: self.replica.node, vote: own_vote };
             let peer = self.replica.links.peer(leader, &placement);
-            let answer = self.replica.links.call(&peer, &call, OPEN_MAX).await;
-            tracing::warn!(vote = %own, ?answer, "this node has voted in a later term than its group");
+            let answer = self.replica.links.call(&peer, &call, OPEN_TIMEOUT).await;
+            tracing::warn!(vote = %own_vote, ?answer, "this node has voted in a later term than its group");
         }
     }
 
-    fn field(&self, lost: Option<NodeId>) -> Field {
+    fn candidates(&self, lost: Option<NodeId>) -> Candidates {
         let sessions = self.replica.state.sessions();
         let open: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
-        let known: Vec<_> = self.upstream.known();
+        let known: Vec<_> = self.upstream.known_nodes();
         let leader = self.leader().map(|(id, _)| id);
         let others = known.into_iter().chain(open.clone()).filter(|id| *id != self.replica.node);
         let others: BTreeSet<_> = others.collect();
@@ -104,45 +106,46 @@ impl Observers {
         let close = all().filter(|id| peers.is_close(*id) && open.contains(id)).collect();
         let linked =
             self.replica.links.transport.round_trips().into_iter().map(|(id, ..)| id).collect();
-        Field { me: self.replica.node, leader, voters, others, lost, far, close, linked }
+        Candidates { me: self.replica.node, leader, voters, others, lost, far, close, linked }
     }
 }
 
 /// How following one source ended.
 #[derive(Debug)]
-enum End {
+enum FollowEnd {
     /// It does not take this node on; whether it told of nodes that were not known.
-    Refused { is_news: bool, reason: String },
+    Refused { has_new_sources: bool, reason: String },
     /// It could not be reached, or sent nothing.
     Failed(String),
     /// It has fed this node, and that is over.
-    Over(String),
+    Closed(String),
 }
 
 /// Follows whenever this node has to. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
-    let mut begun = None;
+    let mut partial = None;
     let (mut lost, mut formation) = (None, shared.replica.links.formation());
     loop {
-        let (timing, is_calm) = (shared.replica.timing(), shared.is_led() && !shared.must_follow());
-        beat::next(if is_calm { pulse::period(&timing) } else { timing.heartbeat }).await;
+        let (timing, is_idle) =
+            (shared.replica.timing(), shared.has_live_leader() && !shared.must_follow());
+        beat::next(if is_idle { idle_timer::period(&timing) } else { timing.heartbeat }).await;
         if std::mem::replace(&mut formation, shared.replica.links.formation()) != formation {
-            begun = None;
+            partial = None;
         }
         if shared.must_follow() {
-            lost = round(&shared, &mut begun, lost).await;
+            lost = try_sources(&shared, &mut partial, lost).await;
         }
     }
 }
 
 /// Asks one source after the other until one has fed this node. Gives the source that is lost then.
-async fn round(
+async fn try_sources(
     shared: &Observers,
-    begun: &mut Option<Begin>,
+    partial: &mut Option<PartialSnapshot>,
     lost: Option<NodeId>,
 ) -> Option<NodeId> {
     let formation = shared.replica.links.formation();
-    for attempt in sources::attempts(&shared.field(lost)) {
+    for attempt in sources::attempts(&shared.candidates(lost)) {
         let Some(placement) = shared.placement_of(attempt.source) else {
             continue;
         };
@@ -150,17 +153,17 @@ async fn round(
             continue;
         }
         let peer = shared.replica.links.peer(attempt.source, &placement);
-        let end = follow(shared, &peer, attempt, begun).await;
+        let end = follow(shared, &peer, attempt, partial).await;
         let source = placement.name;
         match end {
-            End::Refused { is_news, reason } => {
+            FollowEnd::Refused { has_new_sources, reason } => {
                 tracing::debug!(source, reason, "a source refuses");
-                if is_news {
+                if has_new_sources {
                     return lost;
                 }
             }
-            End::Failed(reason) => tracing::debug!(source, reason, "no source"),
-            End::Over(reason) => {
+            FollowEnd::Failed(reason) => tracing::debug!(source, reason, "no source"),
+            FollowEnd::Closed(reason) => {
                 tracing::info!(source, reason, "seeking another source");
                 return Some(attempt.source);
             }
@@ -169,7 +172,7 @@ async fn round(
             return None;
         }
     }
-    tokio::time::sleep(PAUSE).await;
+    tokio::time::sleep(RETRY_DELAY).await;
     None
 }
 
@@ -178,101 +181,101 @@ async fn follow(
     shared: &Observers,
     peer: &Peer,
     attempt: Attempt,
-    begun: &mut Option<Begin>,
-) -> End {
+    partial: &mut Option<PartialSnapshot>,
+) -> FollowEnd {
     let purpose = shared.replica.links.purpose(Class::Follow);
-    let opened = timeout(OPEN_MAX, shared.replica.links.transport.open(peer, purpose)).await;
+    let opened = timeout(OPEN_TIMEOUT, shared.replica.links.transport.open(peer, purpose)).await;
     let (mut sender, receiver, _) = match opened {
         Ok(Ok(opened)) => opened,
-        Ok(Err(error)) => return End::Failed(error.to_string()),
-        Err(_) => return End::Failed("it does not answer".to_owned()),
+        Ok(Err(error)) => return FollowEnd::Failed(error.to_string()),
+        Err(_) => return FollowEnd::Failed("it does not answer".to_owned()),
     };
-    let wanted = |index| Begun { last: foreign_id(shared.replica.node, index), chunks: 0 };
-    let wish = Wish {
+    let wanted = |index| ResumePoint { last: foreign_id(shared.replica.node, index), chunks: 0 };
+    let request = FollowRequest {
         node: shared.replica.node,
         applied: shared.replica.state.position().0,
-        begun: begun.as_ref().and_then(Begin::stand).or(shared
+        resume: partial.as_ref().and_then(PartialSnapshot::resume_point).or(shared
             .replica
             .state
             .awaited_snapshot()
             .map(wanted)),
         urgency: attempt.urgency,
     };
-    if let Err(error) = sender.send(codec::encode(&wish)).await {
-        return End::Failed(error.to_string());
+    if let Err(error) = sender.send(codec::encode(&request)).await {
+        return FollowEnd::Failed(error.to_string());
     }
-    let mut stream = Stream {
+    let mut stream = SourceStream {
         shared,
         source: attempt.source,
         formation: purpose.formation,
-        staying: None,
+        formation_guard: None,
         receiver,
-        arrived: 0,
-        intake: Intake::new(&shared.replica, begun),
-        is_fed: false,
+        partial_len: 0,
+        intake: Intake::new(&shared.replica, partial),
+        is_accepted: false,
     };
-    shared.upstream.begin(attempt.source);
+    shared.upstream.set_source(attempt.source);
     let end = tokio::select! {
         end = stream.run() => end,
         // What it sends belongs to an incarnation that this node has left.
-        () = shared.replica.links.left(purpose.formation) => End::Over("another formation".to_owned()),
+        () = shared.replica.links.wait_left(purpose.formation) => FollowEnd::Closed("another formation".to_owned()),
     };
     stream.intake.close().await;
-    drop(stream.staying.take());
-    let told = shared.upstream.end();
+    drop(stream.formation_guard.take());
+    let last_status = shared.upstream.clear_source();
     sender.finish();
-    if let Some((_, alive)) = told {
-        shared.ask_to_outrun(alive).await;
+    if let Some((_, alive)) = last_status {
+        shared.request_later_term(alive).await;
     }
     match end {
-        End::Over(reason) if !stream.is_fed => End::Failed(reason),
-        End::Refused { .. } | End::Failed(_) | End::Over(_) => end,
+        FollowEnd::Closed(reason) if !stream.is_accepted => FollowEnd::Failed(reason),
+        FollowEnd::Refused { .. } | FollowEnd::Failed(_) | FollowEnd::Closed(_) => end,
     }
 }
 
 /// The stream from one source.
-struct Stream<'a> {
+struct SourceStream<'a> {
     shared: &'a Observers,
     source: NodeId,
     formation: FormationId,
     /// Held from the first frame on, so that a dead source does not keep this node from another cluster.
-    staying: Option<RwLockReadGuard<'a, ()>>,
+    formation_guard: Option<RwLockReadGuard<'a, ()>>,
     receiver: FrameReceiver,
     /// How many bytes of a frame had arrived when it was last looked.
-    arrived: usize,
+    partial_len: usize,
     intake: Intake<'a>,
-    is_fed: bool,
+    is_accepted: bool,
 }
 
-impl Stream<'_> {
-    async fn run(&mut self) -> End {
-        let mut ticks = self.shared.replica.ticker(pulse::period);
+impl SourceStream<'_> {
+    async fn run(&mut self) -> FollowEnd {
+        let mut ticks = self.shared.replica.ticker(idle_timer::period);
         let mut applied = self.shared.replica.state.applied();
-        let mut heard = Instant::now();
+        let mut last_data = Instant::now();
         loop {
             tokio::select! {
                 biased;
-                failed = self.intake.failed() => return End::Over(failed),
+                failed = self.intake.failed() => return FollowEnd::Closed(failed),
                 frame = self.receiver.receive() => {
-                    heard = Instant::now();
+                    last_data = Instant::now();
                     let frame = match frame {
                         Ok(Some(frame)) => frame,
-                        Ok(None) => return End::Over("it has ended the stream".to_owned()),
+                        Ok(None) => return FollowEnd::Closed("it has ended the stream".to_owned()),
                         Err(error) => {
-                            self.shared.replica.note_failure(&error);
-                            return End::Over(error.to_string());
+                            self.shared.replica.record_error(&error);
+                            return FollowEnd::Closed(error.to_string());
                         }
                     };
-                    if let Err(end) = self.take(&frame).await {
+                    if let Err(end) = self.handle_frame(&frame).await {
                         return end;
                     }
                 }
-                moved = applied.changed() => {
+                changed = applied.changed() => {
                     let index = *applied.borrow_and_update();
                     let clock = self.shared.replica.clock.now();
-                    self.shared.upstream.reach(clock, index);
-                    if moved.is_err() {
-                        return End::Over("stopped".to_owned());
+                    self.shared.upstream.set_applied(clock, index);
+                    if changed.is_err() {
+                        return FollowEnd::Closed("stopped".to_owned());
                     }
                 }
                 () = ticks.tick() => {
@@ -281,70 +284,75 @@ impl Stream<'_> {
                     let stale_after = sources::stale_after(timing.election_max);
                     // A large frame on a slow link is not silence.
                     let arrived = self.receiver.arrived();
-                    if arrived != self.arrived {
-                        (self.arrived, heard) = (arrived, Instant::now());
+                    if arrived != self.partial_len {
+                        (self.partial_len, last_data) = (arrived, Instant::now());
                     }
                     // In the midst of one, a lost datagram holds up all behind it for as long as the link's queue is.
-                    let is_large = self.receiver.awaited() > LARGE;
-                    if heard.elapsed() > if is_large { stale_after } else { silence_max } {
-                        return End::Over(format!("silent for {:?}", heard.elapsed()));
+                    let is_large = self.receiver.awaited() > LARGE_FRAME_BYTES;
+                    if last_data.elapsed() > if is_large { stale_after } else { silence_max } {
+                        return FollowEnd::Closed(format!("silent for {:?}", last_data.elapsed()));
                     }
-                    if let Some(reason) = self.reason_to_leave(heard.elapsed()) {
-                        return End::Over(reason.to_owned());
+                    if let Some(reason) = self.reason_to_leave(last_data.elapsed()) {
+                        return FollowEnd::Closed(reason.to_owned());
                     }
                 }
             }
         }
     }
 
-    async fn take(&mut self, frame: &[u8]) -> Result<(), End> {
-        if self.staying.is_none() {
-            let staying = self.shared.replica.stay_in(self.formation).await;
-            self.staying = Some(staying.ok_or_else(|| End::Over("another formation".to_owned()))?);
+    async fn handle_frame(&mut self, frame: &[u8]) -> Result<(), FollowEnd> {
+        if self.formation_guard.is_none() {
+            let guard = self.shared.replica.pin_formation(self.formation).await;
+            self.formation_guard =
+                Some(guard.ok_or_else(|| FollowEnd::Closed("another formation".to_owned()))?);
         }
-        let supply = codec::decode::<Supply>(frame);
-        let supply = supply
-            .map_err(|error| End::Over(self.shared.replica.cannot_read("the log", &error)))?;
-        let taken = match supply {
-            Supply::Alive(alive) => {
-                self.note(alive);
+        let message = codec::decode::<RelayFrame>(frame);
+        let message = message.map_err(|error| {
+            FollowEnd::Closed(self.shared.replica.cannot_read("the log", &error))
+        })?;
+        let result = match message {
+            RelayFrame::Status(alive) => {
+                self.handle_status(alive);
                 Ok(())
             }
             // This node has been elected meanwhile: what comes under its own vote it has sent itself, and to an engine that
             // leads it is a broken invariant.
-            Supply::Entries(AppendEntriesRequest { vote, .. }) | Supply::Snapshot { vote, .. }
+            RelayFrame::Entries(AppendEntriesRequest { vote, .. })
+            | RelayFrame::Snapshot { vote, .. }
                 if vote.leader_id.node_id == self.shared.replica.node =>
             {
                 Err("this node leads".to_owned())
             }
-            Supply::Entries(request) => {
-                if let Some((index, at)) = Intake::announced(&request) {
+            RelayFrame::Entries(request) => {
+                if let Some((index, at)) = Intake::last_entry(&request) {
                     self.shared.upstream.announce(index, at);
                 }
                 self.intake.append(request).await
             }
-            Supply::Snapshot { vote, meta, from } => self.intake.begin(vote, meta, from),
-            Supply::Chunk(chunk) => {
-                self.shared.upstream.note_chunk();
-                self.intake.chunk(&chunk)
+            RelayFrame::Snapshot { vote, meta, from } => {
+                self.intake.begin_snapshot(vote, meta, from)
             }
-            Supply::SnapshotEnd => self.intake.install().await,
-            Supply::Refused { reason, others } => {
-                let is_news = self.shared.upstream.meet(others);
-                return Err(End::Refused { is_news, reason });
+            RelayFrame::Chunk(chunk) => {
+                self.shared.upstream.count_chunk();
+                self.intake.add_chunk(&chunk)
+            }
+            RelayFrame::SnapshotEnd => self.intake.install().await,
+            RelayFrame::Refused { reason, others } => {
+                let has_new_sources = self.shared.upstream.add_known(others);
+                return Err(FollowEnd::Refused { has_new_sources, reason });
             }
         };
-        taken.map_err(End::Over)
+        result.map_err(FollowEnd::Closed)
     }
 
-    fn note(&mut self, alive: Alive) {
-        if !std::mem::replace(&mut self.is_fed, true) {
+    fn handle_status(&mut self, alive: SourceStatus) {
+        if !std::mem::replace(&mut self.is_accepted, true) {
             tracing::info!(source = %self.source, committed = alive.committed, "following");
         }
         let formation = self.shared.replica.links.formation();
         let (clock, applied) =
             (self.shared.replica.clock.now(), self.shared.replica.state.applied_index());
-        self.shared.upstream.tell(formation, alive, clock, applied);
+        self.shared.upstream.record_status(formation, alive, clock, applied);
     }
 
     /// Why this source is to be left, if it is. `silent` is how long nothing has come from it, not even a part of a frame: on a slow
@@ -354,24 +362,24 @@ impl Stream<'_> {
         if !shared.must_follow() {
             return Some("this node votes");
         }
-        let (since, alive) = shared.upstream.stands()?;
-        let patience = sources::stale_after(shared.replica.timing().election_max);
+        let (since, alive) = shared.upstream.source_status()?;
+        let stale_after = sources::stale_after(shared.replica.timing().election_max);
         // A source that was taken as the last resort is left only after a while.
-        if since <= patience {
+        if since <= stale_after {
             return None;
         }
         let leader = shared.leader().map(|(id, _)| id);
-        if sources::should_spare(self.source, leader, shared.replica.voters().len()) {
+        if sources::should_offload_leader(self.source, leader, shared.replica.voters().len()) {
             return Some("it leads, and others vote too");
         }
-        if since > CLOSER_AFTER
+        if since > FAR_SOURCE_GRACE
             && shared.replica.links.peers.is_far(self.source)
-            && !sources::closer(&shared.field(None)).is_empty()
+            && !sources::regional(&shared.candidates(None)).is_empty()
         {
             return Some("another source is closer");
         }
         let age = alive.map_or(Duration::ZERO, |alive| Duration::from_millis(alive.age_ms));
-        if age.saturating_add(silent) > patience {
+        if age.saturating_add(silent) > stale_after {
             return Some("it has not heard of a leader lately");
         }
         let depth = alive.map_or(0, |alive| alive.depth.saturating_add(1));

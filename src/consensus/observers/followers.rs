@@ -16,11 +16,11 @@ use crate::consensus::replica::snapshots::SnapshotData;
 use crate::ids::NodeId;
 
 /// How long a snapshot that no follower is fetching is kept for one that comes back.
-pub(crate) const HELD_MAX: Duration = Duration::from_secs(30);
+pub(crate) const SNAPSHOT_TTL: Duration = Duration::from_secs(30);
 
 /// One follower.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fed {
+pub(crate) struct Follower {
     pub(crate) node: NodeId,
     /// The next entry that it needs.
     pub(crate) next: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Fed {
 pub(crate) struct SnapshotInUse {
     pub(crate) meta: SnapshotMeta,
     pub(crate) snapshot: SnapshotData,
-    pub(crate) used: Instant,
+    pub(crate) last_used: Instant,
 }
 
 /// What this node does for its followers.
@@ -41,9 +41,9 @@ pub(crate) struct Followers {
     /// The index behind which there is a frame; moves with each.
     pub(crate) head: watch::Sender<u64>,
     /// By the number of their stream.
-    fed: Mutex<BTreeMap<u64, Fed>>,
+    slots: Mutex<BTreeMap<u64, Follower>>,
     pub(crate) count: watch::Sender<usize>,
-    pub(crate) held: Mutex<Option<SnapshotInUse>>,
+    pub(crate) snapshot: Mutex<Option<SnapshotInUse>>,
 }
 
 /// A follower's place; gives it up when dropped.
@@ -54,67 +54,67 @@ pub(crate) struct FollowerSlot<'a> {
 
 impl Drop for FollowerSlot<'_> {
     fn drop(&mut self) {
-        let mut fed = self.followers.fed.lock();
-        fed.remove(&self.number);
-        self.followers.count.send_replace(fed.len());
+        let mut slots = self.followers.slots.lock();
+        slots.remove(&self.number);
+        self.followers.count.send_replace(slots.len());
     }
 }
 
 impl Followers {
     /// The followers.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
-        self.fed.lock().values().map(|fed| fed.node).collect()
+        self.slots.lock().values().map(|follower| follower.node).collect()
     }
 
     /// The follower that has this place.
     pub(crate) fn node(&self, number: u64) -> Option<NodeId> {
-        self.fed.lock().get(&number).map(|fed| fed.node)
+        self.slots.lock().get(&number).map(|follower| follower.node)
     }
 
     /// How many followers there are.
-    pub(crate) fn fed(&self) -> usize {
-        self.fed.lock().len()
+    pub(crate) fn active_count(&self) -> usize {
+        self.slots.lock().len()
     }
 
     /// The first entry that each follower still needs from the log.
-    pub(crate) fn needed(&self) -> Vec<u64> {
-        self.fed.lock().values().map(|fed| fed.next).collect()
+    pub(crate) fn next_indexes(&self) -> Vec<u64> {
+        self.slots.lock().values().map(|follower| follower.next).collect()
     }
 
     /// Gives a follower its place, if `admit` agrees to that many.
-    pub(crate) fn enter<E>(
+    pub(crate) fn register<E>(
         &self,
-        fed: Fed,
+        follower: Follower,
         applied: u64,
         admit: impl FnOnce(usize) -> Result<(), E>,
     ) -> Result<FollowerSlot<'_>, E> {
-        let mut all = self.fed.lock();
+        let mut slots = self.slots.lock();
         // A node that comes again has lost its earlier stream, whether or not this side has seen that.
-        all.retain(|_, other| other.node != fed.node);
-        admit(all.len())?;
-        if all.is_empty() {
+        slots.retain(|_, other| other.node != follower.node);
+        admit(slots.len())?;
+        if slots.is_empty() {
             self.ring.lock().reset(Some(applied));
         }
-        let number = all.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
-        all.insert(number, fed);
-        self.count.send_replace(all.len());
-        drop(all);
+        let number = slots.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
+        slots.insert(number, follower);
+        self.count.send_replace(slots.len());
+        drop(slots);
         Ok(FollowerSlot { followers: self, number })
     }
 
-    pub(crate) fn note(&self, number: u64, next: u64) -> bool {
-        let mut fed = self.fed.lock();
-        let place = fed.get_mut(&number);
-        place.map(|fed| fed.next = next).is_some()
+    pub(crate) fn set_next(&self, number: u64, next: u64) -> bool {
+        let mut slots = self.slots.lock();
+        let slot = slots.get_mut(&number);
+        slot.map(|follower| follower.next = next).is_some()
     }
 
     /// Forgets what was made of a state that this node no longer goes on from.
-    pub(crate) fn forget(&self, applied: u64) {
-        *self.held.lock() = None;
+    pub(crate) fn clear_cache(&self, applied: u64) {
+        *self.snapshot.lock() = None;
         self.ring.lock().reset(Some(applied));
     }
 
-    pub(crate) fn forget_unused(&self) {
-        self.held.lock().take_if(|held| held.used.elapsed() > HELD_MAX);
+    pub(crate) fn expire_snapshot(&self) {
+        self.snapshot.lock().take_if(|cached| cached.last_used.elapsed() > SNAPSHOT_TTL);
     }
 }

@@ -19,8 +19,8 @@ use tokio::time::timeout;
 
 use crate::consensus::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
 use crate::consensus::replica::shared::Replica;
-use crate::consensus::replica::snapshots::{Received, Saving, SnapshotData};
-use crate::consensus::replica::wire::Begun;
+use crate::consensus::replica::snapshots::{PendingFile, ReceivedSnapshot, SnapshotData};
+use crate::consensus::replica::wire::ResumePoint;
 use crate::ids::FormationId;
 use crate::keyspace::Restore;
 use crate::time::Timestamp;
@@ -28,22 +28,22 @@ use crate::time::Timestamp;
 /// How many frames of entries wait for the engine.
 const QUEUE_MAX: usize = 16;
 /// How long the engine may take for what it has when a stream ends.
-const CLOSE_MAX: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The beginning of a snapshot.
 #[derive(Debug)]
-pub(crate) struct Begin {
+pub(crate) struct PartialSnapshot {
     vote: Vote,
     meta: SnapshotMeta,
     restore: Restore,
-    saving: Option<Saving>,
+    file: Option<PendingFile>,
     chunks: u64,
 }
 
-impl Begin {
+impl PartialSnapshot {
     /// What a source must know to go on with it.
-    pub(crate) fn stand(&self) -> Option<Begun> {
-        Some(Begun { last: self.meta.last_log_id?, chunks: self.chunks })
+    pub(crate) fn resume_point(&self) -> Option<ResumePoint> {
+        Some(ResumePoint { last: self.meta.last_log_id?, chunks: self.chunks })
     }
 }
 
@@ -65,17 +65,17 @@ impl Drop for EngineInput {
 /// What takes the frames of one stream.
 pub(crate) struct Intake<'a> {
     shared: &'a Replica,
-    begun: &'a mut Option<Begin>,
+    partial: &'a mut Option<PartialSnapshot>,
     input: Option<EngineInput>,
 }
 
 impl<'a> Intake<'a> {
-    pub(crate) const fn new(shared: &'a Replica, begun: &'a mut Option<Begin>) -> Self {
-        Self { shared, begun, input: None }
+    pub(crate) const fn new(shared: &'a Replica, partial: &'a mut Option<PartialSnapshot>) -> Self {
+        Self { shared, partial, input: None }
     }
 
     /// The last index of a frame, and the leader's stamp on that entry.
-    pub(crate) fn announced(
+    pub(crate) fn last_entry(
         request: &AppendEntriesRequest<Types>,
     ) -> Option<(u64, Option<Timestamp>)> {
         let last = request.entries.last()?;
@@ -93,9 +93,9 @@ impl<'a> Intake<'a> {
     pub(crate) async fn failed(&mut self) -> String {
         match &mut self.input {
             Some(input) => {
-                let why = (&mut input.drain).await;
+                let reason = (&mut input.drain).await;
                 self.input = None;
-                why.unwrap_or_else(|_| "the engine has stopped".to_owned())
+                reason.unwrap_or_else(|_| "the engine has stopped".to_owned())
             }
             None => std::future::pending().await,
         }
@@ -112,12 +112,12 @@ impl<'a> Intake<'a> {
         if self.shared.state.awaited_snapshot().is_some() {
             return Err("it sent entries, and this node needs a snapshot".to_owned());
         }
-        if !is_sound(&request) {
+        if !is_valid(&request) {
             return Err("it sent entries that no leader could have sent".to_owned());
         }
         let shared = self.shared;
         shared.check_entries(&request)?;
-        let input = self.input.get_or_insert_with(|| open(shared));
+        let input = self.input.get_or_insert_with(|| open_input(shared));
         let Some(outbox) = &input.outbox else {
             return Err("the way into the engine is closed".to_owned());
         };
@@ -127,7 +127,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Begins a snapshot, or goes on with the one that was begun.
-    pub(crate) fn begin(
+    pub(crate) fn begin_snapshot(
         &mut self,
         vote: Vote,
         meta: SnapshotMeta,
@@ -143,58 +143,59 @@ impl<'a> Intake<'a> {
         if !meta.last_log_id.is_some_and(covers) {
             return Err("it sent a snapshot that no leader could have sent".to_owned());
         }
-        if let Some(begun) = self.begun.as_mut().filter(|_| from > 0)
-            && begun.meta.last_log_id == meta.last_log_id
-            && begun.chunks == from
+        if let Some(partial) = self.partial.as_mut().filter(|_| from > 0)
+            && partial.meta.last_log_id == meta.last_log_id
+            && partial.chunks == from
         {
             tracing::info!(from, "going on with a snapshot");
-            begun.vote = vote;
+            partial.vote = vote;
             return Ok(());
         }
-        *self.begun = None;
+        *self.partial = None;
         if from > 0 {
             return Err("it goes on with a snapshot that was not begun".to_owned());
         }
         let restore = Restore::new(self.shared.state.limits());
-        let saving = self.shared.snapshots.begin(&meta).map_err(|error| error.to_string())?;
-        *self.begun = Some(Begin { vote, meta, restore, saving, chunks: 0 });
+        let file = self.shared.snapshots.begin(&meta).map_err(|error| error.to_string())?;
+        *self.partial = Some(PartialSnapshot { vote, meta, restore, file, chunks: 0 });
         Ok(())
     }
 
     /// Takes one chunk.
-    pub(crate) fn chunk(&mut self, chunk: &[u8]) -> Result<(), String> {
-        let begun = self.begun.as_mut().ok_or("it sent a chunk of no snapshot")?;
-        begun.chunks = begun.chunks.saturating_add(1);
-        let fed = begun.restore.feed(chunk).map_err(|e| self.shared.cannot_read("a snapshot", &e));
-        let saved = begun.saving.as_mut().map_or(Ok(()), |saving| saving.put(chunk));
-        let taken = fed.and(saved.map_err(|error| error.to_string()));
-        if taken.is_err() {
-            *self.begun = None;
+    pub(crate) fn add_chunk(&mut self, add_chunk: &[u8]) -> Result<(), String> {
+        let partial = self.partial.as_mut().ok_or("it sent a chunk of no snapshot")?;
+        partial.chunks = partial.chunks.saturating_add(1);
+        let decoded =
+            partial.restore.feed(add_chunk).map_err(|e| self.shared.cannot_read("a snapshot", &e));
+        let saved = partial.file.as_mut().map_or(Ok(()), |file| file.put(add_chunk));
+        let result = decoded.and(saved.map_err(|error| error.to_string()));
+        if result.is_err() {
+            *self.partial = None;
         }
-        taken
+        result
     }
 
     /// Puts the snapshot into the engine, behind all entries that came before it.
     pub(crate) async fn install(&mut self) -> Result<(), String> {
         self.close().await;
-        let begun = self.begun.take().ok_or("it ended no snapshot")?;
-        let Begin { vote, meta, restore, saving, chunks } = begun;
+        let partial = self.partial.take().ok_or("it ended no snapshot")?;
+        let PartialSnapshot { vote, meta, restore, file, chunks } = partial;
         let keyspace = restore.finish().map_err(|error| error.to_string())?;
         self.shared.check_level("a snapshot", keyspace.level())?;
         let last = meta.last_log_id.ok_or("it sent a snapshot of nothing")?;
         let raft = self.shared.raft();
         let committed = raft.metrics().borrow_watched().local_committed;
-        let is_older = committed.is_some_and(|own| last.index() <= own.index());
+        let is_older = committed.is_some_and(|local| last.index() <= local.index());
         if is_older || self.shared.log.id_at(last.index()) == Some(last) {
             // As a snapshot it would take the engine back from what is in the log behind it.
-            keep_log(self.shared, vote, last).await?;
+            sync_log(self.shared, vote, last).await?;
             let index = last.index();
             tracing::info!(index, chunks, "a snapshot holds nothing that is not in the log");
             return Ok(());
         }
-        make_way(self.shared, vote, last).await?;
+        truncate_conflict(self.shared, vote, last).await?;
         let snapshot =
-            SnapshotData::Received(Arc::new(Mutex::new(Some(Received { keyspace, saving }))));
+            SnapshotData::Received(Arc::new(Mutex::new(Some(ReceivedSnapshot { keyspace, file }))));
         let snapshot = SnapshotOf::<Types, _> { meta, snapshot };
         let installed = raft.install_full_snapshot(vote, snapshot).await;
         let response = installed.map_err(|error| error.to_string())?;
@@ -210,15 +211,15 @@ impl<'a> Intake<'a> {
         if let Some(mut input) = self.input.take() {
             input.outbox = None;
             // An input that does not end in time is ended. But a node whose disk holds up its first entries must not count as empty.
-            while timeout(CLOSE_MAX, &mut input.drain).await.is_err()
-                && !self.shared.is_formed()
+            while timeout(DRAIN_TIMEOUT, &mut input.drain).await.is_err()
+                && !self.shared.has_entries()
                 && self.shared.links.is_formation(input.formation)
             {}
         }
     }
 }
 
-fn open(shared: &Replica) -> EngineInput {
+fn open_input(shared: &Replica) -> EngineInput {
     let (outbox, inbox) = mpsc::channel(QUEUE_MAX);
     let requests = futures_util::stream::unfold(inbox, |mut inbox| async {
         inbox.recv().await.map(|request| (request, inbox))
@@ -239,8 +240,8 @@ fn open(shared: &Replica) -> EngineInput {
 }
 
 /// Waits until the log is as durable as a snapshot that ends with its entry `last` would be: who has sent it counts on it.
-async fn keep_log(shared: &Replica, vote: Vote, last: LogId) -> Result<(), String> {
-    match append_nothing(shared, vote, last, Some(last)).await? {
+async fn sync_log(shared: &Replica, vote: Vote, last: LogId) -> Result<(), String> {
+    match append_empty(shared, vote, last, Some(last)).await? {
         AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Ok(()),
         AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {
             Err("the log has another entry where the snapshot ends".to_owned())
@@ -253,16 +254,16 @@ async fn keep_log(shared: &Replica, vote: Vote, last: LogId) -> Result<(), Strin
 ///
 /// openraft 0.10.0-alpha.37 would by itself take out all that it does not know to be committed, and store the snapshot then.
 /// Without power in between, entries would be gone with which this node counts for the majority that has committed them.
-async fn make_way(shared: &Replica, vote: Vote, last: LogId) -> Result<(), String> {
-    if shared.log.id_at(last.index()).is_some_and(|own| own != last) {
+async fn truncate_conflict(shared: &Replica, vote: Vote, last: LogId) -> Result<(), String> {
+    if shared.log.id_at(last.index()).is_some_and(|local| local != last) {
         // That the entry before is another one is what makes it go.
-        append_nothing(shared, vote, last, None).await?;
+        append_empty(shared, vote, last, None).await?;
     }
     Ok(())
 }
 
 /// Hands the engine a frame without entries behind `last`.
-async fn append_nothing(
+async fn append_empty(
     shared: &Replica,
     vote: Vote,
     last: LogId,
@@ -281,18 +282,18 @@ async fn append_nothing(
 
 /// Tells whether entries are such as a leader sends: consecutive, none newer than the vote, the vote that of an elected leader,
 /// and nothing said to be committed that is not among them.
-fn is_sound(request: &AppendEntriesRequest<Types>) -> bool {
-    let mut before = request.prev_log_id;
+fn is_valid(request: &AppendEntriesRequest<Types>) -> bool {
+    let mut prev = request.prev_log_id;
     let follows = |entry: &LogEntry| {
         let id = entry.log_id();
-        let next = before.map_or(0, |before| before.index().saturating_add(1));
-        let is_next = id.index() == next && before.is_none_or(|before| id > before);
-        before = Some(id);
+        let next = prev.map_or(0, |prev| prev.index().saturating_add(1));
+        let is_next = id.index() == next && prev.is_none_or(|prev| id > prev);
+        prev = Some(id);
         is_next
     };
     let are_consecutive = request.entries.iter().all(follows);
-    let covers = before.is_none_or(|last| *last.committed_leader_id() <= request.vote.leader_id);
-    request.vote.committed && are_consecutive && covers && request.leader_commit <= before
+    let covers = prev.is_none_or(|last| *last.committed_leader_id() <= request.vote.leader_id);
+    request.vote.committed && are_consecutive && covers && request.leader_commit <= prev
 }
 
 #[cfg(test)]
@@ -326,12 +327,12 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_leader_could_have_sent_reaches_the_engine() {
+    fn invalid_append_requests_are_rejected() {
         let good = request(4, &[(2, 11), (3, 12), (4, 13)]);
-        assert!(is_sound(&good));
-        assert!(is_sound(&request(2, &[])));
+        assert!(is_valid(&good));
+        assert!(is_valid(&request(2, &[])));
         let first = AppendEntriesRequest { prev_log_id: None, ..request(4, &[(1, 0)]) };
-        assert!(is_sound(&first));
+        assert!(is_valid(&first));
         for (what, bad) in [
             ("a gap", request(4, &[(2, 11), (3, 13)])),
             ("a gap at the start", request(4, &[(2, 12)])),
@@ -354,7 +355,7 @@ mod tests {
                 AppendEntriesRequest { leader_commit: Some(id(4, 14)), ..good.clone() },
             ),
         ] {
-            assert!(!is_sound(&bad), "{what}");
+            assert!(!is_valid(&bad), "{what}");
         }
     }
 }

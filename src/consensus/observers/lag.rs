@@ -31,36 +31,36 @@ pub struct Lag {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Mark {
+struct CommitMark {
     index: u64,
-    heard: Instant,
+    announced_at: Instant,
     /// The leader's stamp on the last entry, if it came with this.
     at: Option<Timestamp>,
 }
 
 /// What was told and is not applied yet.
 #[derive(Debug, Default)]
-pub(crate) struct Marks {
+pub(crate) struct LagTracker {
     /// With growing indexes.
-    waiting: VecDeque<Mark>,
+    pending: VecDeque<CommitMark>,
     delays: VecDeque<Duration>,
 }
 
-impl Marks {
+impl LagTracker {
     /// Notes that the source has committed `index`, and the stamp of that entry if it came too.
     pub(crate) fn announce(&mut self, now: Instant, index: u64, at: Option<Timestamp>) {
-        let is_full = self.waiting.len() >= MARKS_MAX;
-        match self.waiting.back_mut() {
+        let is_full = self.pending.len() >= MARKS_MAX;
+        match self.pending.back_mut() {
             Some(last) if index < last.index => {}
             Some(last) if index == last.index => last.at = last.at.or(at),
             Some(last) if is_full => last.index = index,
-            Some(_) | None => self.waiting.push_back(Mark { index, heard: now, at }),
+            Some(_) | None => self.pending.push_back(CommitMark { index, announced_at: now, at }),
         }
     }
 
     /// Notes that all up to `applied` is applied.
-    pub(crate) fn reach(&mut self, clock: Timestamp, applied: u64) {
-        while let Some(mark) = self.waiting.pop_front_if(|mark| mark.index <= applied) {
+    pub(crate) fn set_applied(&mut self, clock: Timestamp, applied: u64) {
+        while let Some(mark) = self.pending.pop_front_if(|mark| mark.index <= applied) {
             if let Some(at) = mark.at {
                 if self.delays.len() >= DELAYS_MAX {
                     self.delays.pop_front();
@@ -71,24 +71,24 @@ impl Marks {
     }
 
     /// Forgets what an earlier source has told.
-    pub(crate) fn forget(&mut self) {
-        self.waiting.clear();
+    pub(crate) fn clear_pending(&mut self) {
+        self.pending.clear();
     }
 
     /// Tells how far behind a node is that has applied `applied`.
     pub(crate) fn lag(&self, now: Instant, applied: u64) -> Lag {
         let mut delays: Vec<_> = self.delays.iter().copied().collect();
         delays.sort_unstable();
-        let share = |parts: usize| {
-            let place = delays.len().saturating_mul(parts) / 100;
-            delays.get(place).copied().unwrap_or_default()
+        let percentile = |percent: usize| {
+            let rank = delays.len().saturating_mul(percent) / 100;
+            delays.get(rank).copied().unwrap_or_default()
         };
-        let first = self.waiting.iter().find(|mark| mark.index > applied);
+        let first = self.pending.iter().find(|mark| mark.index > applied);
         Lag {
-            entries: self.waiting.back().map_or(0, |mark| mark.index.saturating_sub(applied)),
-            time: first.map_or(Duration::ZERO, |mark| now.duration_since(mark.heard)),
-            delay_median: share(50),
-            delay_p99: share(99),
+            entries: self.pending.back().map_or(0, |mark| mark.index.saturating_sub(applied)),
+            time: first.map_or(Duration::ZERO, |mark| now.duration_since(mark.announced_at)),
+            delay_median: percentile(50),
+            delay_p99: percentile(99),
         }
     }
 }
@@ -99,32 +99,32 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn lag_counts_entries_and_the_age_of_the_first() {
-        let mut marks = Marks::default();
+        let mut tracker = LagTracker::default();
         let start = Instant::now();
         let second = Duration::from_secs(1);
         let stamp = |millis| Some(Timestamp::from_millis(millis));
-        marks.announce(start, 10, stamp(1_000));
-        marks.announce(start + second, 20, stamp(2_000));
-        marks.announce(start + second, 15, None);
-        let lag = marks.lag(start + second * 2, 8);
+        tracker.announce(start, 10, stamp(1_000));
+        tracker.announce(start + second, 20, stamp(2_000));
+        tracker.announce(start + second, 15, None);
+        let lag = tracker.lag(start + second * 2, 8);
         assert_eq!((lag.entries, lag.time), (12, second * 2));
-        marks.reach(Timestamp::from_millis(1_300), 10);
-        let lag = marks.lag(start + second * 2, 10);
+        tracker.set_applied(Timestamp::from_millis(1_300), 10);
+        let lag = tracker.lag(start + second * 2, 10);
         assert_eq!((lag.entries, lag.time), (10, second));
         assert_eq!(lag.delay_median, Duration::from_millis(300));
-        marks.reach(Timestamp::from_millis(2_900), 20);
-        let lag = marks.lag(start + second * 2, 20);
+        tracker.set_applied(Timestamp::from_millis(2_900), 20);
+        let lag = tracker.lag(start + second * 2, 20);
         assert_eq!((lag.entries, lag.time), (0, Duration::ZERO));
         assert_eq!(lag.delay_p99, Duration::from_millis(900));
     }
 
     #[test]
-    fn a_source_that_tells_a_lot_holds_no_memory() {
-        let (mut marks, now) = (Marks::default(), Instant::now());
+    fn pending_announcements_are_bounded() {
+        let (mut tracker, now) = (LagTracker::default(), Instant::now());
         for index in 0..10_000 {
-            marks.announce(now, index, None);
+            tracker.announce(now, index, None);
         }
-        assert_eq!(marks.waiting.len(), MARKS_MAX);
-        assert_eq!(marks.lag(now, 0).entries, 9_999);
+        assert_eq!(tracker.pending.len(), MARKS_MAX);
+        assert_eq!(tracker.lag(now, 0).entries, 9_999);
     }
 }

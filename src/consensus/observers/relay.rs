@@ -20,14 +20,16 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::followers::{Fed, HELD_MAX, SnapshotInUse};
-use super::pulse;
-use super::ring::Found;
+use super::followers::{Follower, SNAPSHOT_TTL, SnapshotInUse};
+use super::idle_timer;
+use super::ring::Lookup;
 use super::shared::Observers;
-use super::sources::{self, Supplier};
+use super::sources::{self, SourceLoad};
 use crate::codec;
 use crate::consensus::replica::raft::{LogId, SnapshotMeta, Types, Vote};
-use crate::consensus::replica::wire::{Alive, Begun, Supply, Urgency, Wish};
+use crate::consensus::replica::wire::{
+    FollowRequest, RelayFrame, ResumePoint, SourceStatus, Urgency,
+};
 use crate::ids::{NodeId, Placement};
 use crate::time::beat;
 use crate::transport::{Error, FrameSender, Inbound};
@@ -35,46 +37,50 @@ use crate::transport::{Error, FrameSender, Inbound};
 /// About how many bytes of entries go into one frame, unless one entry alone is larger.
 const FRAME_BYTES: usize = 1024 * 1024;
 /// How long a follower may take until it has said what it wants, and a snapshot until it is taken.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many frames, each follower's counted, go without a pause: one follower that waits for each of its writes needs no more.
-const AT_ONCE: usize = 16;
+const BURST_FRAMES: usize = 16;
 /// The most other sources that a refusal names.
-const NAMED_MAX: usize = 32;
+const REFERRALS_MAX: usize = 32;
 
 impl Observers {
     /// The vote to relay entries up to `last` under: the one of a leader that was elected and has them all. The leader of the
     /// last one did; one that this node follows now does too, since a leader's log has all that was committed before.
     fn vote_for(&self, last: LogId) -> Vote {
-        let own = self.replica.raft().server_metrics().borrow_watched().vote;
-        let of_entry = Vote { leader_id: *last.committed_leader_id(), committed: true };
-        if own.committed && own.leader_id > of_entry.leader_id { own } else { of_entry }
+        let current = self.replica.raft().server_metrics().borrow_watched().vote;
+        let entry_vote = Vote { leader_id: *last.committed_leader_id(), committed: true };
+        if current.committed && current.leader_id > entry_vote.leader_id {
+            current
+        } else {
+            entry_vote
+        }
     }
 
     /// How this node is as a source.
-    fn alive(&self) -> Alive {
+    fn source_status(&self) -> SourceStatus {
         let (age, depth) = self.freshness();
         let vote = self.replica.raft().server_metrics().borrow_watched().vote;
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        Alive { committed: self.replica.state.applied_index(), vote, age_ms, depth }
+        SourceStatus { committed: self.replica.state.applied_index(), vote, age_ms, depth }
     }
 
-    fn admit(&self, urgency: Urgency, fed: usize) -> Result<(), &'static str> {
+    fn admit(&self, urgency: Urgency, followers: usize) -> Result<(), &'static str> {
         let voters = self.replica.voters();
         let (age, depth) = self.freshness();
         let sessions = self.replica.state.sessions();
         let observers = sessions.borrow().values().filter(|p| !voters.contains(&p.node)).count();
-        let supplier = Supplier {
+        let load = SourceLoad {
             leads: self.replica.is_leader(),
             votes: voters.contains(&self.replica.node),
             voters: voters.len(),
             observers,
-            fed,
-            fed_max: self.replica.config.followers_max.max(1),
-            fed_by_leader_max: self.replica.config.followers_of_leader_max,
+            followers,
+            followers_max: self.replica.config.followers_max.max(1),
+            leader_followers_max: self.replica.config.followers_of_leader_max,
             depth,
             is_fresh: age <= sources::stale_after(self.replica.timing().election_max),
         };
-        sources::admit(&supplier, urgency)
+        sources::admit(&load, urgency)
     }
 
     /// The voters and this node's own followers, for one that is refused.
@@ -82,27 +88,27 @@ impl Observers {
         let membership = self.replica.membership();
         let voters = self.replica.voters();
         let voting = voters.iter().filter_map(|id| Some((*id, membership.get_node(id)?.clone())));
-        let fed = self.followers.nodes();
+        let followers = self.followers.nodes();
         let sessions = self.replica.state.sessions();
         let sessions = sessions.borrow();
-        let following = sessions.values().filter(|peer| fed.contains(&peer.node));
+        let following = sessions.values().filter(|peer| followers.contains(&peer.node));
         let following = following.map(|peer| (peer.node, peer.placement.clone()));
-        voting.chain(following).take(NAMED_MAX).collect()
+        voting.chain(following).take(REFERRALS_MAX).collect()
     }
 }
 
 /// Encodes entries of the log, from `from` to `to` or as many as one frame takes. Gives the frame and its last index; none
 /// when the log does not have them any more.
 fn encode(shared: &Observers, from: u64, to: u64) -> Option<(Bytes, u64)> {
-    let piece = shared.replica.log.read(from, to, FRAME_BYTES)?;
-    let last = piece.entries.last()?.log_id();
+    let slice = shared.replica.log.read(from, to, FRAME_BYTES)?;
+    let last = slice.entries.last()?.log_id();
     let request = AppendEntriesRequest::<Types> {
         vote: shared.vote_for(last),
-        prev_log_id: piece.before,
-        entries: piece.entries,
+        prev_log_id: slice.prev,
+        entries: slice.entries,
         leader_commit: Some(last),
     };
-    Some((codec::encode(&Supply::Entries(request)), last.index()))
+    Some((codec::encode(&RelayFrame::Entries(request)), last.index()))
 }
 
 /// Makes frames of what is applied, while this node has a follower. Runs until the node is dropped.
@@ -110,11 +116,11 @@ pub(crate) async fn run(shared: Arc<Observers>) {
     let followers = &shared.followers;
     let mut applied = shared.replica.state.applied();
     let mut count = followers.count.subscribe();
-    let (mut since, mut sent) = (Instant::now(), 0_usize);
+    let (mut window_start, mut sent) = (Instant::now(), 0_usize);
     loop {
-        let waited = timeout(HELD_MAX, count.wait_for(|count| *count > 0)).await;
+        let waited = timeout(SNAPSHOT_TTL, count.wait_for(|count| *count > 0)).await;
         let waited = waited.map(|ended| ended.is_ok());
-        followers.forget_unused();
+        followers.expire_snapshot();
         match waited {
             Err(_) => continue,
             Ok(false) => return,
@@ -124,23 +130,23 @@ pub(crate) async fn run(shared: Arc<Observers>) {
         tokio::select! {
             moved = applied.wait_for(|index| Some(*index) > head) => if moved.is_err() { return },
             _ = count.changed() => continue,
-            () = tokio::time::sleep(HELD_MAX) => continue,
+            () = tokio::time::sleep(SNAPSHOT_TTL) => continue,
         }
         let pause = shared.replica.config.relay_pause;
-        if since.elapsed() >= pause {
-            (since, sent) = (Instant::now(), 0);
+        if window_start.elapsed() >= pause {
+            (window_start, sent) = (Instant::now(), 0);
         }
-        fill(&shared);
-        sent = sent.saturating_add(followers.fed());
+        fill_ring(&shared);
+        sent = sent.saturating_add(followers.active_count());
         // What comes meanwhile goes into one frame; what comes after a quiet time, or for a few followers, goes at once.
-        if sent >= AT_ONCE {
-            tokio::time::sleep_until(since + pause).await;
+        if sent >= BURST_FRAMES {
+            tokio::time::sleep_until(window_start + pause).await;
         }
     }
 }
 
 /// Adds frames up to what is applied now.
-fn fill(shared: &Observers) {
+fn fill_ring(shared: &Observers) {
     let bytes_max =
         usize::try_from(shared.replica.config.relay_bytes.as_u64()).unwrap_or(usize::MAX);
     let applied = shared.replica.state.applied_index();
@@ -170,38 +176,47 @@ fn fill(shared: &Observers) {
 /// Serves a follower, until it goes or is too slow.
 pub(crate) async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Error> {
     let Inbound { mut sender, mut receiver, .. } = inbound;
-    let Ok(first) = timeout(PATIENCE, receiver.receive()).await else {
+    let Ok(first) = timeout(SETUP_TIMEOUT, receiver.receive()).await else {
         return Ok(());
     };
-    let Some(Ok(wish)) = first?.map(|frame| codec::decode::<Wish>(&frame)) else {
+    let Some(Ok(request)) = first?.map(|frame| codec::decode::<FollowRequest>(&frame)) else {
         return Ok(());
     };
-    let next = wish.applied.map_or(0, |id| id.index().saturating_add(1));
-    let fed = Fed { node: wish.node, next };
-    let admitted = if shared.replica.is_member() && wish.node != shared.replica.node {
-        let admit = |fed| shared.admit(wish.urgency, fed);
-        is_shared_past(shared, &wish)
+    let next = request.applied.map_or(0, |id| id.index().saturating_add(1));
+    let follower = Follower { node: request.node, next };
+    let admitted = if shared.replica.is_member() && request.node != shared.replica.node {
+        let admit = |count| shared.admit(request.urgency, count);
+        check_log_matches(shared, &request)
             .and_then(|()| {
                 shared.replica.links.host.share().map_err(|_| "it may not share its state")
             })
-            .and_then(|()| shared.followers.enter(fed, shared.replica.state.applied_index(), admit))
+            .and_then(|()| {
+                shared.followers.register(follower, shared.replica.state.applied_index(), admit)
+            })
     } else {
         Err("it has nothing yet")
     };
-    let place = match admitted {
-        Ok(place) => place,
+    let slot = match admitted {
+        Ok(slot) => slot,
         Err(reason) => {
             let refused =
-                Supply::Refused { reason: reason.to_owned(), others: shared.other_sources() };
+                RelayFrame::Refused { reason: reason.to_owned(), others: shared.other_sources() };
             sender.send(codec::encode(&refused)).await?;
             sender.finish();
             return Ok(());
         }
     };
-    tracing::debug!(node = %wish.node, next, "feeding a follower");
+    tracing::debug!(node = %request.node, next, "feeding a follower");
     let head = shared.followers.head.subscribe();
-    let feed =
-        Feed { shared, sender, number: place.number, next, begun: wish.begun, told: None, head };
+    let feed = Feed {
+        shared,
+        sender,
+        slot: slot.number,
+        next,
+        resume: request.resume,
+        last_status: None,
+        head,
+    };
     tokio::select! {
         ended = feed.run() => ended,
         gone = receiver.receive() => gone.map(|_| ()),
@@ -209,17 +224,17 @@ pub(crate) async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Er
 }
 
 /// Tells whether the follower's last entry is the one that stands at its place here.
-fn is_shared_past(shared: &Observers, wish: &Wish) -> Result<(), &'static str> {
-    let differs = |id: LogId| shared.replica.log.id_at(id.index()).is_some_and(|own| own != id);
+fn check_log_matches(shared: &Observers, request: &FollowRequest) -> Result<(), &'static str> {
+    let differs = |id: LogId| shared.replica.log.id_at(id.index()).is_some_and(|local| local != id);
     let is_committed = |id: &LogId| id.index() <= shared.replica.state.applied_index();
-    if wish.applied.filter(is_committed).is_some_and(differs) {
-        tracing::error!(node = %wish.node, applied = ?wish.applied, "a follower has another past");
+    if request.applied.filter(is_committed).is_some_and(differs) {
+        tracing::error!(node = %request.node, applied = ?request.applied, "a follower has another past");
         return Err("another past");
     }
     Ok(())
 }
 
-fn over(reason: &str) -> Error {
+fn closed_error(reason: &str) -> Error {
     Error::Closed { reason: reason.to_owned() }
 }
 
@@ -227,69 +242,69 @@ fn over(reason: &str) -> Error {
 struct Feed<'a> {
     shared: &'a Observers,
     sender: FrameSender,
-    number: u64,
+    slot: u64,
     next: u64,
-    begun: Option<Begun>,
+    resume: Option<ResumePoint>,
     /// When it was last told how this node is.
-    told: Option<Instant>,
+    last_status: Option<Instant>,
     head: watch::Receiver<u64>,
 }
 
 impl Feed<'_> {
     async fn run(mut self) -> Result<(), Error> {
-        if self.next == 0 && self.begun.is_some() {
-            self.tell().await?;
+        if self.next == 0 && self.resume.is_some() {
+            self.send_status().await?;
             self.send_snapshot().await?;
         }
         loop {
-            self.tell().await?;
+            self.send_status().await?;
             self.head.mark_unchanged();
-            let found = self.shared.followers.ring.lock().find(self.next);
-            match found {
-                Found::Frames { mut frames, next } => {
+            let lookup = self.shared.followers.ring.lock().find(self.next);
+            match lookup {
+                Lookup::Frames { mut frames, next } => {
                     self.send_all(&mut frames).await?;
                     self.advance(next)?;
                 }
-                Found::Log { until } => match encode(self.shared, self.next, until) {
+                Lookup::Log { until } => match encode(self.shared, self.next, until) {
                     Some((frame, last)) => {
                         self.send_all(&mut vec![frame]).await?;
                         self.advance(last.saturating_add(1))?;
                     }
                     None => self.send_snapshot().await?,
                 },
-                Found::Nothing => {
+                Lookup::UpToDate => {
                     // On the beat, so that one wake-up serves all followers.
-                    let due = beat::next(self.due());
+                    let due = beat::next(self.status_interval());
                     tokio::select! {
                         biased;
                         _ = self.head.changed() => {}
-                        () = due => self.told = None,
+                        () = due => self.last_status = None,
                     }
                 }
             }
         }
     }
 
-    fn due(&self) -> Duration {
-        pulse::period(&self.shared.replica.timing())
+    fn status_interval(&self) -> Duration {
+        idle_timer::period(&self.shared.replica.timing())
     }
 
     fn advance(&mut self, next: u64) -> Result<(), Error> {
         self.next = next;
-        if self.shared.followers.note(self.number, next) {
+        if self.shared.followers.set_next(self.slot, next) {
             return Ok(());
         }
-        Err(over("the follower has another stream"))
+        Err(closed_error("the follower has another stream"))
     }
 
     /// Tells how this node is, as often as an idle leader sends a heartbeat.
-    async fn tell(&mut self) -> Result<(), Error> {
-        if self.told.is_some_and(|at| at.elapsed() < self.due()) {
+    async fn send_status(&mut self) -> Result<(), Error> {
+        if self.last_status.is_some_and(|at| at.elapsed() < self.status_interval()) {
             return Ok(());
         }
         self.advance(self.next)?;
-        self.told = Some(Instant::now());
-        let alive = codec::encode(&Supply::Alive(self.shared.alive()));
+        self.last_status = Some(Instant::now());
+        let alive = codec::encode(&RelayFrame::Status(self.shared.source_status()));
         self.send_all(&mut vec![alive]).await
     }
 
@@ -301,59 +316,59 @@ impl Feed<'_> {
     async fn send_snapshot(&mut self) -> Result<(), Error> {
         let SnapshotInUse { meta, snapshot, .. } = self.take_snapshot().await?;
         let Some(last) = meta.last_log_id else {
-            return Err(over("an empty snapshot"));
+            return Err(closed_error("an empty snapshot"));
         };
-        let begun = self.begun.take().filter(|begun| begun.last == last);
-        let from = begun.map_or(0, |begun| begun.chunks);
-        let node = self.shared.followers.node(self.number);
+        let resume = self.resume.take().filter(|resume| resume.last == last);
+        let from = resume.map_or(0, |resume| resume.chunks);
+        let node = self.shared.followers.node(self.slot);
         tracing::info!(?node, index = last.index(), from, "sending a snapshot to a follower");
         self.advance(last.index().saturating_add(1))?;
         let vote = self.shared.vote_for(last);
-        let start = codec::encode(&Supply::Snapshot { vote, meta, from });
+        let start = codec::encode(&RelayFrame::Snapshot { vote, meta, from });
         self.send_all(&mut vec![start]).await?;
         let skipped = usize::try_from(from).unwrap_or(usize::MAX);
         for chunk in snapshot.chunks().skip(skipped) {
             let chunk = chunk.map_err(|error| {
                 tracing::error!(%error, "cannot read a snapshot");
-                over("its snapshot cannot be read")
+                closed_error("its snapshot cannot be read")
             })?;
-            self.send_all(&mut vec![codec::encode(&Supply::Chunk(chunk))]).await?;
-            self.tell().await?;
-            if let Some(held) = self.shared.followers.held.lock().as_mut() {
-                held.used = Instant::now();
+            self.send_all(&mut vec![codec::encode(&RelayFrame::Chunk(chunk))]).await?;
+            self.send_status().await?;
+            if let Some(cached) = self.shared.followers.snapshot.lock().as_mut() {
+                cached.last_used = Instant::now();
             }
         }
-        self.send_all(&mut vec![codec::encode(&Supply::SnapshotEnd)]).await
+        self.send_all(&mut vec![codec::encode(&RelayFrame::SnapshotEnd)]).await
     }
 
     /// The snapshot that others are taking, if entries follow it in the log; else the newest, or a new one.
     async fn take_snapshot(&mut self) -> Result<SnapshotInUse, Error> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + SETUP_TIMEOUT;
         while Instant::now() < deadline {
             let purged = self.shared.replica.log.purged().map_or(0, |id| id.index());
-            let least =
-                self.begun.filter(|it| it.chunks == 0).map_or(0, |it| it.last.index()).max(purged);
+            let min_index =
+                self.resume.filter(|it| it.chunks == 0).map_or(0, |it| it.last.index()).max(purged);
             let is_usable =
-                |meta: &SnapshotMeta| meta.last_log_id.is_some_and(|id| id.index() >= least);
-            if let Some(held) =
-                self.shared.followers.held.lock().as_mut().filter(|h| is_usable(&h.meta))
+                |meta: &SnapshotMeta| meta.last_log_id.is_some_and(|id| id.index() >= min_index);
+            if let Some(cached) =
+                self.shared.followers.snapshot.lock().as_mut().filter(|h| is_usable(&h.meta))
             {
-                held.used = Instant::now();
-                return Ok(held.clone());
+                cached.last_used = Instant::now();
+                return Ok(cached.clone());
             }
-            let taken = self.shared.replica.raft().get_snapshot().await;
-            let taken = taken.map_err(|_| over("the engine has stopped"))?;
-            if let Some(taken) = taken.filter(|taken| is_usable(&taken.meta)) {
-                let (meta, snapshot) = (taken.meta, taken.snapshot);
-                let held = SnapshotInUse { meta, snapshot, used: Instant::now() };
-                *self.shared.followers.held.lock() = Some(held);
+            let latest = self.shared.replica.raft().get_snapshot().await;
+            let latest = latest.map_err(|_| closed_error("the engine has stopped"))?;
+            if let Some(latest) = latest.filter(|latest| is_usable(&latest.meta)) {
+                let (meta, snapshot) = (latest.meta, latest.snapshot);
+                let cached = SnapshotInUse { meta, snapshot, last_used: Instant::now() };
+                *self.shared.followers.snapshot.lock() = Some(cached);
                 continue;
             }
             // A stopped engine is reported where it stops.
             let _stopped = self.shared.replica.raft().trigger().snapshot().await;
-            tokio::time::sleep(self.due()).await;
-            self.tell().await?;
+            tokio::time::sleep(self.status_interval()).await;
+            self.send_status().await?;
         }
-        Err(over("no snapshot in time"))
+        Err(closed_error("no snapshot in time"))
     }
 }

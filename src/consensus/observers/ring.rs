@@ -10,9 +10,9 @@ use bytes::Bytes;
 use crate::ids::NodeId;
 
 /// The most frames that are sent in one go.
-const TOGETHER_MAX: usize = 16;
+const BATCH_FRAMES_MAX: usize = 16;
 /// The most bytes of them, unless one frame alone is larger.
-const TOGETHER_BYTES_MAX: usize = 2 * 1024 * 1024;
+const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Entries from one index to another, encoded.
 #[derive(Clone, Debug)]
@@ -35,11 +35,11 @@ pub(crate) struct Ring {
 
 /// What a ring has for a follower.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum Lookup {
     /// Frames that begin where the follower stands, and where it stands behind them.
     Frames { frames: Vec<Bytes>, next: u64 },
     /// The follower has everything.
-    Nothing,
+    UpToDate,
     /// Not in the ring: the log has it, at least up to this index, at which frames of the ring follow.
     Log { until: u64 },
 }
@@ -77,30 +77,30 @@ impl Ring {
     }
 
     /// What comes for a follower whose next entry is `next`.
-    pub(crate) fn find(&self, next: u64) -> Found {
+    pub(crate) fn find(&self, next: u64) -> Lookup {
         let Some(head) = self.head.filter(|head| next <= *head) else {
-            return Found::Nothing;
+            return Lookup::UpToDate;
         };
-        let place = self.frames.partition_point(|frame| frame.last < next);
-        let Some(at) = self.frames.get(place) else {
-            return Found::Log { until: head };
+        let position = self.frames.partition_point(|frame| frame.last < next);
+        let Some(start) = self.frames.get(position) else {
+            return Lookup::Log { until: head };
         };
-        if at.first > next {
-            return Found::Log { until: at.first.saturating_sub(1) };
+        if start.first > next {
+            return Lookup::Log { until: start.first.saturating_sub(1) };
         }
-        if at.first < next {
-            return Found::Log { until: at.last };
+        if start.first < next {
+            return Lookup::Log { until: start.last };
         }
         let (mut frames, mut size, mut next) = (Vec::new(), 0usize, next);
-        for frame in self.frames.range(place..).take(TOGETHER_MAX) {
+        for frame in self.frames.range(position..).take(BATCH_FRAMES_MAX) {
             size = size.saturating_add(frame.bytes.len());
-            if !frames.is_empty() && size > TOGETHER_BYTES_MAX {
+            if !frames.is_empty() && size > BATCH_BYTES_MAX {
                 break;
             }
             frames.push(frame.bytes.clone());
             next = frame.last.saturating_add(1);
         }
-        Found::Frames { frames, next }
+        Lookup::Frames { frames, next }
     }
 }
 
@@ -109,52 +109,52 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_follower_gets_whole_frames_from_where_it_stands() {
+    fn find_returns_whole_frames_from_the_next_index() {
         let mut ring = Ring::default();
-        assert_eq!(ring.find(1), Found::Nothing);
+        assert_eq!(ring.find(1), Lookup::UpToDate);
         ring.reset(Some(10));
-        assert_eq!(ring.find(11), Found::Nothing);
-        assert_eq!(ring.find(5), Found::Log { until: 10 });
+        assert_eq!(ring.find(11), Lookup::UpToDate);
+        assert_eq!(ring.find(5), Lookup::Log { until: 10 });
         let frame = |text: &'static str| Bytes::from_static(text.as_bytes());
         ring.push(13, frame("11-13"), 100);
         ring.push(20, frame("14-20"), 100);
-        let both = Found::Frames { frames: vec![frame("11-13"), frame("14-20")], next: 21 };
+        let both = Lookup::Frames { frames: vec![frame("11-13"), frame("14-20")], next: 21 };
         assert_eq!(ring.find(11), both);
-        assert_eq!(ring.find(14), Found::Frames { frames: vec![frame("14-20")], next: 21 });
-        assert_eq!(ring.find(12), Found::Log { until: 13 });
-        assert_eq!(ring.find(5), Found::Log { until: 10 });
-        assert_eq!(ring.find(21), Found::Nothing);
+        assert_eq!(ring.find(14), Lookup::Frames { frames: vec![frame("14-20")], next: 21 });
+        assert_eq!(ring.find(12), Lookup::Log { until: 13 });
+        assert_eq!(ring.find(5), Lookup::Log { until: 10 });
+        assert_eq!(ring.find(21), Lookup::UpToDate);
     }
 
     #[test]
-    fn frames_under_the_vote_of_an_earlier_leader_go() {
+    fn a_leader_change_drops_all_frames() {
         let mut ring = Ring::default();
         let leader = |term| (term, NodeId::from_random(1));
         ring.set_leader(leader(2));
         ring.reset(Some(0));
         ring.push(5, Bytes::from_static(b"1-5"), 100);
         ring.set_leader(leader(2));
-        assert!(matches!(ring.find(1), Found::Frames { next: 6, .. }));
+        assert!(matches!(ring.find(1), Lookup::Frames { next: 6, .. }));
         ring.set_leader(leader(3));
-        assert_eq!(ring.find(1), Found::Log { until: 5 });
+        assert_eq!(ring.find(1), Lookup::Log { until: 5 });
         ring.push(6, Bytes::from_static(b"6"), 100);
-        assert_eq!(ring.find(3), Found::Log { until: 5 });
-        assert!(matches!(ring.find(6), Found::Frames { next: 7, .. }));
+        assert_eq!(ring.find(3), Lookup::Log { until: 5 });
+        assert!(matches!(ring.find(6), Lookup::Frames { next: 7, .. }));
     }
 
     #[test]
-    fn the_oldest_frames_go_beyond_the_bound() {
+    fn a_full_ring_evicts_the_oldest_frames() {
         let mut ring = Ring::default();
         ring.reset(Some(0));
         for last in 1..=10 {
             ring.push(last, Bytes::from_static(b"0123456789"), 35);
         }
-        assert_eq!(ring.find(5), Found::Log { until: 7 });
-        assert!(matches!(ring.find(8), Found::Frames { next: 11, .. }));
+        assert_eq!(ring.find(5), Lookup::Log { until: 7 });
+        assert!(matches!(ring.find(8), Lookup::Frames { next: 11, .. }));
         // One that is larger than the bound is not kept at all; a follower that needs it reads the
         // log.
         ring.push(11, Bytes::from(vec![0; 100]), 35);
-        assert_eq!(ring.find(11), Found::Log { until: 11 });
+        assert_eq!(ring.find(11), Lookup::Log { until: 11 });
         assert_eq!(ring.head(), Some(11));
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{sleep, timeout};
 
-use super::contact::Contact;
+use super::contact::LeaderContact;
 use super::followers::Followers;
 use super::sources;
 use super::upstream::Upstream;
@@ -19,19 +19,19 @@ use crate::consensus::replica::shared::Replica;
 use crate::ids::{NodeId, Placement};
 
 /// How often a task looks for a leader when no event announces one.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The state that the tasks of this module share, and that of each lower layer.
 pub(crate) struct Observers {
     pub(crate) replica: Arc<Replica>,
-    pub(crate) contact: Contact,
+    pub(crate) contact: LeaderContact,
     pub(crate) upstream: Upstream,
     pub(crate) followers: Followers,
 }
 
 impl Observers {
     pub(crate) fn new(replica: Arc<Replica>) -> Self {
-        let (contact, upstream) = (Contact::default(), Upstream::default());
+        let (contact, upstream) = (LeaderContact::default(), Upstream::default());
         Self { replica, contact, upstream, followers: Followers::default() }
     }
 
@@ -47,7 +47,7 @@ impl Observers {
     }
 
     /// The index up to which each member has the log. Empty unless this node leads.
-    pub(crate) fn replicated(&self) -> Vec<(NodeId, u64)> {
+    pub(crate) fn match_indexes(&self) -> Vec<(NodeId, u64)> {
         let metrics = self.replica.raft().metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.replication.iter().flatten();
@@ -55,31 +55,31 @@ impl Observers {
     }
 
     /// Waits until this node knows of another leader than `known`.
-    pub(crate) async fn other_leader(&self, known: NodeId) {
+    pub(crate) async fn leader_changed(&self, known: NodeId) {
         let mut metrics = self.replica.raft().server_metrics();
         while self.leader().is_none_or(|(id, _)| id == known) {
             // What tells of a change may be the engine, or a member that this node follows.
-            if let Ok(Err(_)) = timeout(LOOK, metrics.changed()).await {
-                sleep(LOOK).await;
+            if let Ok(Err(_)) = timeout(POLL_INTERVAL, metrics.changed()).await {
+                sleep(POLL_INTERVAL).await;
                 metrics = self.replica.raft().server_metrics();
             }
         }
     }
 
     /// The leader that this node's source knows of, if that is newer than what the engine knows.
-    fn newer_leader(&self, own: Vote) -> Option<Option<NodeId>> {
-        let vote = self.upstream.vote().filter(|vote| vote.leader_id > own.leader_id)?;
+    fn newer_leader(&self, own_vote: Vote) -> Option<Option<NodeId>> {
+        let vote = self.upstream.vote().filter(|vote| vote.leader_id > own_vote.leader_id)?;
         Some(vote.committed.then_some(vote.leader_id.node_id))
     }
 
     /// Tells whether this node has a leader that a quorum answers, as far as it can know.
-    pub(crate) fn is_led(&self) -> bool {
-        let most = self.replica.timing().election_max;
+    pub(crate) fn has_live_leader(&self) -> bool {
+        let max_age = self.replica.timing().election_max;
         if self.replica.is_leader() {
-            return self.freshness().0 <= most;
+            return self.freshness().0 <= max_age;
         }
-        let most = if self.replica.votes() { most } else { sources::stale_after(most) };
-        self.contact.led().is_some_and(|at| at.elapsed() <= most)
+        let max_age = if self.replica.votes() { max_age } else { sources::stale_after(max_age) };
+        self.contact.last_quorum().is_some_and(|at| at.elapsed() <= max_age)
     }
 
     /// How long ago this node, or the voter at the beginning of the chain that feeds it, heard of a leader; and how many nodes
@@ -91,9 +91,9 @@ impl Observers {
             let age = if alone { Some(Duration::ZERO) } else { self.replica.quorum_age() };
             return (age.unwrap_or(Duration::MAX), 0);
         }
-        let own = self.replica.votes().then(|| (self.contact.heard(), 0));
-        let chain = self.upstream.chain();
-        let best = own.into_iter().chain(chain).min_by_key(|(age, _)| *age);
+        let direct = self.replica.votes().then(|| (self.contact.silence(), 0));
+        let chain = self.upstream.chain_freshness();
+        let best = direct.into_iter().chain(chain).min_by_key(|(age, _)| *age);
         best.unwrap_or((Duration::MAX, u8::MAX))
     }
 

@@ -12,12 +12,12 @@ use crate::ids::NodeId;
 /// How many observers of other observers there may be in a row.
 pub(crate) const DEPTH_MAX: u8 = 8;
 /// How many observers are asked in one round.
-const FAR_MAX: usize = 16;
+const FALLBACKS_MAX: usize = 16;
 /// How many times the longest election may pass without a word of a leader before a source counts as stale: a change of leader
 /// takes about two of them.
 const STALE_ELECTIONS: u32 = 6;
 /// How many times the longest election a voter is without a leader before it follows others.
-const ALONE_ELECTIONS: u32 = 3;
+const LEADERLESS_ELECTIONS: u32 = 3;
 
 /// One source to ask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) struct Attempt {
 
 /// What an observer knows of possible sources.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Field {
+pub(crate) struct Candidates {
     pub(crate) me: NodeId,
     pub(crate) leader: Option<NodeId>,
     pub(crate) voters: BTreeSet<NodeId>,
@@ -46,53 +46,53 @@ pub(crate) struct Field {
 
 /// The sources in this region that are better than a far one: voters that do not lead, or else the observer with the lowest id. That one
 /// follows a far voter, so that the log crosses the distance once.
-pub(crate) fn closer(field: &Field) -> Vec<NodeId> {
-    let feeds = |id: &&NodeId| field.leader != Some(**id) && field.lost != Some(**id);
-    let voters: Vec<_> = field.close.intersection(&field.voters).filter(feeds).copied().collect();
-    if !voters.is_empty() || field.voters.is_disjoint(&field.far) {
+pub(crate) fn regional(view: &Candidates) -> Vec<NodeId> {
+    let is_eligible = |id: &&NodeId| view.leader != Some(**id) && view.lost != Some(**id);
+    let voters: Vec<_> =
+        view.close.intersection(&view.voters).filter(is_eligible).copied().collect();
+    if !voters.is_empty() || view.voters.is_disjoint(&view.far) {
         return voters;
     }
-    field.close.iter().filter(feeds).filter(|id| **id < field.me).take(2).copied().collect()
+    view.close.iter().filter(is_eligible).filter(|id| **id < view.me).take(2).copied().collect()
 }
 
 /// Gives whom to ask, in this order, until one takes this node on.
-pub(crate) fn attempts(field: &Field) -> Vec<Attempt> {
-    let is_sole = |id: &NodeId| field.voters.len() == 1 && field.voters.contains(id);
-    let leads = |id: &NodeId| field.leader == Some(*id) && !is_sole(id);
+pub(crate) fn attempts(view: &Candidates) -> Vec<Attempt> {
+    let is_sole = |id: &NodeId| view.voters.len() == 1 && view.voters.contains(id);
+    let leads = |id: &NodeId| view.leader == Some(*id) && !is_sole(id);
     let ranked = |ids: Vec<NodeId>| {
-        let mut ids: Vec<_> = ids.into_iter().filter(|id| *id != field.me).collect();
-        ids.sort_by_key(|id| {
-            (field.lost == Some(*id), field.far.contains(id), rank(field.me, *id))
-        });
+        let mut ids: Vec<_> = ids.into_iter().filter(|id| *id != view.me).collect();
+        ids.sort_by_key(|id| (view.lost == Some(*id), view.far.contains(id), rank(view.me, *id)));
         ids
     };
     let linked_first = |ids: Vec<NodeId>| {
         let mut ids = ranked(ids);
-        ids.sort_by_key(|id| (field.lost == Some(*id), !field.linked.contains(id)));
+        ids.sort_by_key(|id| (view.lost == Some(*id), !view.linked.contains(id)));
         ids
     };
-    let known: Vec<_> = field.voters.iter().copied().filter(|id| !leads(id)).collect();
-    let rest = field.others.difference(&field.voters).copied();
-    let (near, mut far) = if known.iter().all(|id| *id == field.me) && field.leader.is_none() {
-        (linked_first(rest.collect()), Vec::new())
-    } else {
-        (ranked(known), linked_first(rest.filter(|id| !leads(id)).collect()))
-    };
-    far.truncate(FAR_MAX);
-    let leader = field.leader.filter(|id| leads(id) && *id != field.me);
+    let known: Vec<_> = view.voters.iter().copied().filter(|id| !leads(id)).collect();
+    let rest = view.others.difference(&view.voters).copied();
+    let (preferred, mut fallbacks) =
+        if known.iter().all(|id| *id == view.me) && view.leader.is_none() {
+            (linked_first(rest.collect()), Vec::new())
+        } else {
+            (ranked(known), linked_first(rest.filter(|id| !leads(id)).collect()))
+        };
+    fallbacks.truncate(FALLBACKS_MAX);
+    let leader = view.leader.filter(|id| leads(id) && *id != view.me);
     let ask = |ids: &[NodeId], urgency| {
         let attempt = move |source: &NodeId| Attempt { source: *source, urgency };
         ids.iter().map(attempt).collect::<Vec<_>>()
     };
-    let closer = if field.far.is_empty() { Vec::new() } else { closer(field) };
+    let closer = if view.far.is_empty() { Vec::new() } else { regional(view) };
     [
         ask(&closer, Urgency::Crowded),
-        ask(&near, Urgency::Ordinary),
-        ask(&near, Urgency::Crowded),
-        ask(&far, Urgency::Crowded),
+        ask(&preferred, Urgency::Ordinary),
+        ask(&preferred, Urgency::Crowded),
+        ask(&fallbacks, Urgency::Crowded),
         ask(leader.as_slice(), Urgency::Last),
-        ask(&near, Urgency::Last),
-        ask(&far, Urgency::Last),
+        ask(&preferred, Urgency::Last),
+        ask(&fallbacks, Urgency::Last),
     ]
     .concat()
 }
@@ -110,7 +110,7 @@ fn rank(me: NodeId, source: NodeId) -> u64 {
 
 /// A source as it is when a node asks it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Supplier {
+pub(crate) struct SourceLoad {
     pub(crate) leads: bool,
     pub(crate) votes: bool,
     /// How many vote.
@@ -118,9 +118,9 @@ pub(crate) struct Supplier {
     /// How many nodes with a session do not vote.
     pub(crate) observers: usize,
     /// How many it feeds.
-    pub(crate) fed: usize,
-    pub(crate) fed_max: usize,
-    pub(crate) fed_by_leader_max: usize,
+    pub(crate) followers: usize,
+    pub(crate) followers_max: usize,
+    pub(crate) leader_followers_max: usize,
     /// How many nodes stand between it and a voter, itself included.
     pub(crate) depth: u8,
     /// Whether it has heard of a leader lately.
@@ -128,23 +128,23 @@ pub(crate) struct Supplier {
 }
 
 /// Tells whether a source takes one more follower, or why it does not.
-pub(crate) fn admit(supplier: &Supplier, urgency: Urgency) -> Result<(), &'static str> {
-    let Supplier { leads, votes, voters, fed, fed_max, .. } = *supplier;
-    let feeders = if leads || voters <= 1 { 1 } else { voters.saturating_sub(1) };
-    let share = supplier.observers.saturating_add(1).div_ceil(feeders);
-    if fed >= fed_max {
+pub(crate) fn admit(load: &SourceLoad, urgency: Urgency) -> Result<(), &'static str> {
+    let SourceLoad { leads, votes, voters, followers, followers_max, .. } = *load;
+    let relays = if leads || voters <= 1 { 1 } else { voters.saturating_sub(1) };
+    let share = load.observers.saturating_add(1).div_ceil(relays);
+    if followers >= followers_max {
         return Err("it feeds as many as it may");
     }
-    if leads && voters > 1 && (urgency < Urgency::Last || fed >= supplier.fed_by_leader_max) {
+    if leads && voters > 1 && (urgency < Urgency::Last || followers >= load.leader_followers_max) {
         return Err("it leads, and others vote too");
     }
-    if !supplier.is_fresh && urgency < Urgency::Last {
+    if !load.is_fresh && urgency < Urgency::Last {
         return Err("it has not heard of a leader lately");
     }
-    if votes && urgency == Urgency::Ordinary && fed >= share {
+    if votes && urgency == Urgency::Ordinary && followers >= share {
         return Err("it feeds its share");
     }
-    if !votes && supplier.depth >= DEPTH_MAX {
+    if !votes && load.depth >= DEPTH_MAX {
         return Err("too many observers follow each other");
     }
     if !votes && urgency == Urgency::Ordinary {
@@ -155,19 +155,19 @@ pub(crate) fn admit(supplier: &Supplier, urgency: Urgency) -> Result<(), &'stati
 
 /// How a node stands to its group.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stand {
+pub(crate) struct RoleStatus {
     pub(crate) has_formation: bool,
     pub(crate) leads: bool,
     pub(crate) votes: bool,
     /// How long ago a leader spoke to it.
-    pub(crate) heard: Duration,
+    pub(crate) silence: Duration,
     pub(crate) election_max: Duration,
 }
 
 /// Tells whether a node has to follow: it does not vote, or it votes as far as it knows and no leader speaks to it.
-pub(crate) fn must_follow(stand: &Stand) -> bool {
-    let is_alone = stand.heard > stand.election_max.saturating_mul(ALONE_ELECTIONS);
-    stand.has_formation && !stand.leads && (!stand.votes || is_alone)
+pub(crate) fn must_follow(role: &RoleStatus) -> bool {
+    let is_leaderless = role.silence > role.election_max.saturating_mul(LEADERLESS_ELECTIONS);
+    role.has_formation && !role.leads && (!role.votes || is_leaderless)
 }
 
 /// After how long without a word of a leader, through however many nodes, a source counts as stale.
@@ -176,7 +176,7 @@ pub(crate) const fn stale_after(election_max: Duration) -> Duration {
 }
 
 /// Tells whether a follower should seek another source: the one it has leads although others vote.
-pub(crate) fn should_spare(source: NodeId, leader: Option<NodeId>, voters: usize) -> bool {
+pub(crate) fn should_offload_leader(source: NodeId, leader: Option<NodeId>, voters: usize) -> bool {
     leader == Some(source) && voters > 1
 }
 
@@ -190,13 +190,13 @@ mod tests {
         NodeId::from_random(number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
 
-    fn field(me: u64, leader: u64, voters: &[u64], others: &[u64]) -> Field {
-        Field {
+    fn candidates(me: u64, leader: u64, voters: &[u64], others: &[u64]) -> Candidates {
+        Candidates {
             me: id(me),
             leader: Some(id(leader)),
             voters: voters.iter().map(|n| id(*n)).collect(),
             others: others.iter().map(|n| id(*n)).collect(),
-            ..Field::default()
+            ..Candidates::default()
         }
     }
 
@@ -207,7 +207,7 @@ mod tests {
         let first = |me: u64| {
             let close = region.iter().filter(|it| **it != me).map(|it| id(*it)).collect();
             let far = [1, 2, 3].map(id).into();
-            attempts(&Field { close, far, ..field(me, 1, &[1, 2, 3], &region) })[0].source
+            attempts(&Candidates { close, far, ..candidates(me, 1, &[1, 2, 3], &region) })[0].source
         };
         assert!([id(2), id(3)].contains(&first(region[0])));
         assert_eq!([first(region[1]), first(region[2])], [id(region[0]); 2]);
@@ -215,99 +215,101 @@ mod tests {
 
     #[test]
     fn the_leader_is_asked_after_all_other_voters_and_only_as_a_last_resort() {
-        let asked = attempts(&field(9, 1, &[1, 2, 3], &[7, 8]));
-        let leader: Vec<_> = asked.iter().filter(|a| a.source == id(1)).collect();
+        let order = attempts(&candidates(9, 1, &[1, 2, 3], &[7, 8]));
+        let leader: Vec<_> = order.iter().filter(|a| a.source == id(1)).collect();
         assert_eq!(leader, [&Attempt { source: id(1), urgency: Urgency::Last }]);
-        assert!(asked.iter().take(4).all(|a| a.source == id(2) || a.source == id(3)));
-        assert!(asked.iter().all(|a| a.source != id(9)));
+        assert!(order.iter().take(4).all(|a| a.source == id(2) || a.source == id(3)));
+        assert!(order.iter().all(|a| a.source != id(9)));
     }
 
     #[test]
-    fn a_voter_that_votes_alone_is_asked_though_it_leads() {
-        let asked = attempts(&field(9, 1, &[1], &[]));
-        assert_eq!(asked[0], Attempt { source: id(1), urgency: Urgency::Ordinary });
+    fn a_sole_voter_is_tried_although_it_leads() {
+        let order = attempts(&candidates(9, 1, &[1], &[]));
+        assert_eq!(order[0], Attempt { source: id(1), urgency: Urgency::Ordinary });
     }
 
     #[test]
-    fn who_knows_no_voter_asks_everybody_it_knows() {
-        let asked = attempts(&Field { leader: None, ..field(9, 1, &[], &[1, 2]) });
-        assert_eq!(asked[0].urgency, Urgency::Ordinary);
-        assert_eq!(asked.iter().filter(|a| a.urgency == Urgency::Ordinary).count(), 2);
+    fn without_known_voters_all_nodes_are_tried() {
+        let order = attempts(&Candidates { leader: None, ..candidates(9, 1, &[], &[1, 2]) });
+        assert_eq!(order[0].urgency, Urgency::Ordinary);
+        assert_eq!(order.iter().filter(|a| a.urgency == Urgency::Ordinary).count(), 2);
     }
 
     #[test]
-    fn who_knows_no_voter_asks_the_living_before_the_dead() {
+    fn without_known_voters_connected_nodes_come_first() {
         let others: Vec<_> = (10..40).collect();
         for living in 10..40 {
             let linked = [id(living)].into();
-            let asked = attempts(&Field { leader: None, linked, ..field(9, 1, &[], &others) });
-            assert_eq!(asked[0].source, id(living));
+            let order =
+                attempts(&Candidates { leader: None, linked, ..candidates(9, 1, &[], &others) });
+            assert_eq!(order[0].source, id(living));
         }
     }
 
     #[test]
-    fn a_lost_source_is_asked_behind_its_equals() {
-        let first = attempts(&field(9, 1, &[1, 2, 3, 4], &[]))[0].source;
-        let again = Field { lost: Some(first), ..field(9, 1, &[1, 2, 3, 4], &[]) };
+    fn a_lost_source_is_tried_last_in_its_group() {
+        let first = attempts(&candidates(9, 1, &[1, 2, 3, 4], &[]))[0].source;
+        let again = Candidates { lost: Some(first), ..candidates(9, 1, &[1, 2, 3, 4], &[]) };
         assert_eq!(attempts(&again)[2].source, first);
     }
 
     #[test]
     fn many_followers_spread_over_the_voters() {
-        let mut fed = BTreeMap::<NodeId, usize>::new();
+        let mut followers = BTreeMap::<NodeId, usize>::new();
         for number in 10..1010 {
-            *fed.entry(attempts(&field(number, 1, &[1, 2, 3, 4, 5], &[]))[0].source)
+            *followers
+                .entry(attempts(&candidates(number, 1, &[1, 2, 3, 4, 5], &[]))[0].source)
                 .or_default() += 1;
         }
-        assert_eq!(fed.len(), 4);
-        assert!(fed.values().all(|count| (200..300).contains(count)), "{fed:?}");
+        assert_eq!(followers.len(), 4);
+        assert!(followers.values().all(|count| (200..300).contains(count)), "{followers:?}");
     }
 
     #[test]
-    fn a_source_keeps_to_its_share_its_limit_and_its_freshness() {
-        let voter = Supplier {
+    fn a_full_or_stale_source_refuses_followers() {
+        let voter = SourceLoad {
             leads: false,
             votes: true,
             voters: 3,
             observers: 12,
-            fed: 6,
-            fed_max: 16,
-            fed_by_leader_max: 2,
+            followers: 6,
+            followers_max: 16,
+            leader_followers_max: 2,
             depth: 0,
             is_fresh: true,
         };
         assert!(admit(&voter, Urgency::Ordinary).is_ok());
-        assert!(admit(&Supplier { fed: 7, ..voter }, Urgency::Ordinary).is_err());
-        assert!(admit(&Supplier { fed: 7, ..voter }, Urgency::Crowded).is_ok());
-        assert!(admit(&Supplier { fed: 16, ..voter }, Urgency::Last).is_err());
-        assert!(admit(&Supplier { is_fresh: false, ..voter }, Urgency::Crowded).is_err());
-        let leader = Supplier { leads: true, fed: 0, ..voter };
+        assert!(admit(&SourceLoad { followers: 7, ..voter }, Urgency::Ordinary).is_err());
+        assert!(admit(&SourceLoad { followers: 7, ..voter }, Urgency::Crowded).is_ok());
+        assert!(admit(&SourceLoad { followers: 16, ..voter }, Urgency::Last).is_err());
+        assert!(admit(&SourceLoad { is_fresh: false, ..voter }, Urgency::Crowded).is_err());
+        let leader = SourceLoad { leads: true, followers: 0, ..voter };
         assert!(admit(&leader, Urgency::Crowded).is_err());
         assert!(admit(&leader, Urgency::Last).is_ok());
-        assert!(admit(&Supplier { fed: 2, ..leader }, Urgency::Last).is_err());
-        assert!(admit(&Supplier { voters: 1, ..leader }, Urgency::Ordinary).is_ok());
-        let observer = Supplier { votes: false, depth: 1, fed: 0, ..voter };
+        assert!(admit(&SourceLoad { followers: 2, ..leader }, Urgency::Last).is_err());
+        assert!(admit(&SourceLoad { voters: 1, ..leader }, Urgency::Ordinary).is_ok());
+        let observer = SourceLoad { votes: false, depth: 1, followers: 0, ..voter };
         assert!(admit(&observer, Urgency::Ordinary).is_err());
         assert!(admit(&observer, Urgency::Crowded).is_ok());
-        assert!(admit(&Supplier { depth: DEPTH_MAX, ..observer }, Urgency::Last).is_err());
+        assert!(admit(&SourceLoad { depth: DEPTH_MAX, ..observer }, Urgency::Last).is_err());
     }
 
     #[test]
-    fn who_follows() {
+    fn observers_and_leaderless_voters_must_follow() {
         let second = Duration::from_secs(1);
         let election_max = second / 4;
-        let observer = Stand {
+        let observer = RoleStatus {
             has_formation: true,
             leads: false,
             votes: false,
-            heard: Duration::ZERO,
+            silence: Duration::ZERO,
             election_max,
         };
         assert!(must_follow(&observer));
-        assert!(!must_follow(&Stand { has_formation: false, ..observer }));
-        assert!(!must_follow(&Stand { leads: true, ..observer }));
-        let voter = Stand { votes: true, ..observer };
+        assert!(!must_follow(&RoleStatus { has_formation: false, ..observer }));
+        assert!(!must_follow(&RoleStatus { leads: true, ..observer }));
+        let voter = RoleStatus { votes: true, ..observer };
         assert!(!must_follow(&voter));
-        assert!(must_follow(&Stand { heard: second, ..voter }));
+        assert!(must_follow(&RoleStatus { silence: second, ..voter }));
     }
 }

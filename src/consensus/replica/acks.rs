@@ -33,30 +33,31 @@ impl Acks {
     }
 
     /// Notes that a follower has all up to an entry. If that is new, tells how many other voters had the entry before it.
-    pub(super) fn note(
+    pub(super) fn record(
         &self,
         follower: NodeId,
         id: LogId,
-        votes: impl Fn(NodeId) -> bool,
+        is_voter: impl Fn(NodeId) -> bool,
     ) -> Option<usize> {
         let mut inner = self.inner.lock();
         match inner.matched.insert(follower, id) {
             Some(before) if before == id => return None,
             Some(_) => {}
-            None => inner.matched.retain(|node, _| *node == follower || votes(*node)),
+            None => inner.matched.retain(|node, _| *node == follower || is_voter(*node)),
         }
-        let others = inner.matched.iter().filter(|(node, has)| **node != follower && **has >= id);
-        Some(others.filter(|(node, _)| votes(**node)).count())
+        let others = inner.matched.iter().filter(|(node, last)| **node != follower && **last >= id);
+        Some(others.filter(|(node, _)| is_voter(**node)).count())
     }
 
     /// Tells whether a follower may commit an entry of this leader as soon as it has it, and notes that it may.
     pub(super) fn delegate(&self, id: LogId) -> bool {
         let mut inner = self.inner.lock();
-        let may = self.log.vote().is_some_and(|vote| vote.leader_id == *id.committed_leader_id());
-        if may {
+        let is_current =
+            self.log.vote().is_some_and(|vote| vote.leader_id == *id.committed_leader_id());
+        if is_current {
             inner.delegated = inner.delegated.max(Some(id));
         }
-        may
+        is_current
     }
 
     /// Up to which index followers may have committed entries of this leadership by themselves.
@@ -68,7 +69,7 @@ impl Acks {
     }
 
     /// Forgets what belongs to the log of another incarnation.
-    pub(super) fn forget(&self) {
+    pub(super) fn clear(&self) {
         let mut inner = self.inner.lock();
         inner.matched.clear();
         inner.delegated = None;

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::links::Links;
-use super::outbox::{HELD_MAX, Outbox};
+use super::outbox::{BATCH_DELAY, Outbox};
 use super::raft::Types;
 use crate::codec;
 use crate::transport::{FrameReceiver, FrameSender};
@@ -34,19 +34,19 @@ pub(super) struct AppendStream<S> {
     input: Option<S>,
     sender: FrameSender,
     receiver: FrameReceiver,
-    under_way: usize,
-    most: usize,
+    in_flight: usize,
+    in_flight_max: usize,
     /// Until when the outbox holds a request back.
-    patience: Pin<Box<Sleep>>,
+    flush_timer: Pin<Box<Sleep>>,
     /// The entry behind which the stream began, or the last one that was acknowledged.
-    reached: u64,
+    acked: u64,
 }
 
 /// What a stream turns to next.
 enum NextStep {
     Send(Option<AppendEntriesRequest<Types>>),
     /// What was held back goes now.
-    Release,
+    Flush,
     Answer(Result<Option<Bytes>, crate::transport::Error>),
 }
 
@@ -55,9 +55,9 @@ pub(super) fn unreachable(error: &(impl std::error::Error + 'static)) -> RpcErro
 }
 
 /// Waits until the log is to be purged beyond `reached`.
-async fn overtaken(purges: &mut watch::Receiver<u64>, reached: u64) -> RpcError {
+async fn purged_beyond(purges: &mut watch::Receiver<u64>, acked: u64) -> RpcError {
     while purges.changed().await.is_ok() {
-        if *purges.borrow_and_update() > reached {
+        if *purges.borrow_and_update() > acked {
             let text = "the follower lags by more than the log may hold";
             return RPCError::Unreachable(Unreachable::from_string(text));
         }
@@ -72,28 +72,38 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
         (first, input): (AppendEntriesRequest<Types>, S),
         (sender, receiver): (FrameSender, FrameReceiver),
     ) -> Self {
-        let reached = first.prev_log_id.map_or(0, |id| id.index());
+        let acked = first.prev_log_id.map_or(0, |id| id.index());
         let (first, input) = (Some(first), Some(input));
-        let most = links.config.appends_in_flight_max.max(1);
-        let patience = Box::pin(sleep(Duration::ZERO));
-        Self { outbox, first, input, sender, receiver, under_way: 0, most, patience, reached }
+        let in_flight_max = links.config.appends_in_flight_max.max(1);
+        let flush_timer = Box::pin(sleep(Duration::ZERO));
+        Self {
+            outbox,
+            first,
+            input,
+            sender,
+            receiver,
+            in_flight: 0,
+            in_flight_max,
+            flush_timer,
+            acked,
+        }
     }
 
     /// The results, until openraft has nothing more to send and all is answered, or something fails.
     pub(super) fn results<'s>(self, purges: watch::Receiver<u64>) -> BoxStream<'s, AppendResult> {
         let results = futures_util::stream::unfold(Some((Box::new(self), purges)), |state| async {
             let (mut stream, mut purges) = state?;
-            let reached = stream.reached;
+            let acked = stream.acked;
             let next = tokio::select! {
                 biased;
-                error = overtaken(&mut purges, reached) => Err(error),
+                error = purged_beyond(&mut purges, acked) => Err(error),
                 next = stream.next() => next,
             };
             match next {
                 Ok(None) => None,
                 Ok(Some(result)) => {
-                    let goes_on = result.is_ok();
-                    Some((Ok(result), goes_on.then_some((stream, purges))))
+                    let is_ok = result.is_ok();
+                    Some((Ok(result), is_ok.then_some((stream, purges))))
                 }
                 Err(error) => Some((Err(error), None)),
             }
@@ -103,7 +113,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
 
     async fn next(&mut self) -> Result<Option<StreamAppendResult<Types>>, RpcError> {
         loop {
-            match self.turn().await {
+            match self.next_step().await {
                 None => return Ok(None),
                 Some(NextStep::Send(None)) => self.input = None,
                 Some(NextStep::Send(Some(request))) => {
@@ -111,24 +121,25 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
                     if let Some(request) = self.outbox.put(request) {
                         self.send(&request).await?;
                     } else if !was_holding && self.outbox.is_holding() {
-                        self.patience.as_mut().reset(Instant::now() + HELD_MAX);
+                        self.flush_timer.as_mut().reset(Instant::now() + BATCH_DELAY);
                     }
                 }
-                Some(NextStep::Release) => {
-                    if let Some(request) = self.outbox.release() {
+                Some(NextStep::Flush) => {
+                    if let Some(request) = self.outbox.take_delayed() {
                         self.send(&request).await?;
                     }
                 }
                 Some(NextStep::Answer(answer)) => {
-                    self.under_way = self.under_way.saturating_sub(1);
+                    self.in_flight = self.in_flight.saturating_sub(1);
                     let answer = answer.map_err(|error| unreachable(&error))?;
-                    let told = |text: &str| RPCError::Unreachable(Unreachable::from_string(text));
-                    let answer = answer.ok_or_else(|| told("the follower ended the stream"))?;
+                    let failure =
+                        |text: &str| RPCError::Unreachable(Unreachable::from_string(text));
+                    let answer = answer.ok_or_else(|| failure("the follower ended the stream"))?;
                     let decoded = codec::decode::<StreamAppendResult<Types>>(&answer);
                     let result = decoded.map_err(|error| unreachable(&error))?;
                     if let Ok(Some(id)) = result {
-                        self.reached = self.reached.max(id.index());
-                        self.outbox.acknowledged(id);
+                        self.acked = self.acked.max(id.index());
+                        self.outbox.record_ack(id);
                     }
                     return Ok(Some(result));
                 }
@@ -139,17 +150,18 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
     async fn send(&mut self, request: &AppendEntriesRequest<Types>) -> Result<(), RpcError> {
         let sent = self.sender.send_all(&mut self.outbox.frames(request)).await;
         sent.map_err(|error| unreachable(&error))?;
-        self.under_way = self.under_way.saturating_add(1);
+        self.in_flight = self.in_flight.saturating_add(1);
         Ok(())
     }
 
-    async fn turn(&mut self) -> Option<NextStep> {
+    async fn next_step(&mut self) -> Option<NextStep> {
         if let Some(first) = self.first.take() {
             return Some(NextStep::Send(Some(first)));
         }
-        let (is_holding, may_send) = (self.outbox.is_holding(), self.under_way < self.most);
-        if self.outbox.is_due() && may_send || self.input.is_none() && self.under_way == 0 {
-            return is_holding.then_some(NextStep::Release);
+        let (is_holding, may_send) =
+            (self.outbox.is_holding(), self.in_flight < self.in_flight_max);
+        if self.outbox.is_due() && may_send || self.input.is_none() && self.in_flight == 0 {
+            return is_holding.then_some(NextStep::Flush);
         }
         let request = async {
             match &mut self.input {
@@ -159,10 +171,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
         };
         Some(tokio::select! {
             biased;
-            answer = self.receiver.receive(), if self.under_way > 0 => NextStep::Answer(answer),
-            () = &mut self.patience, if is_holding && may_send => NextStep::Release,
+            answer = self.receiver.receive(), if self.in_flight > 0 => NextStep::Answer(answer),
+            () = &mut self.flush_timer, if is_holding && may_send => NextStep::Flush,
             request = request, if may_send => NextStep::Send(request),
-            () = self.outbox.wanted(), if is_holding && may_send => NextStep::Release,
+            () = self.outbox.flush_requested(), if is_holding && may_send => NextStep::Flush,
         })
     }
 }

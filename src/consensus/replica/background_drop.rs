@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 /// How many things wait at most.
-const WAITING_MAX: usize = 64;
+const QUEUE_MAX: usize = 64;
 
 /// Where large things go to be freed.
 #[derive(Clone, Debug, Default)]
@@ -17,38 +17,38 @@ pub(crate) struct BackgroundDrop(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    waiting: Vec<Box<dyn Any + Send>>,
+    queue: Vec<Box<dyn Any + Send>>,
     /// Whether there is a thread that empties it.
-    is_emptied: bool,
+    has_worker: bool,
 }
 
 impl BackgroundDrop {
     /// Takes something to be freed soon.
-    pub(crate) fn put(&self, thing: impl Send + 'static) {
-        let thing = Box::new(thing);
+    pub(crate) fn put(&self, value: impl Send + 'static) {
+        let value = Box::new(value);
         let mut inner = self.0.lock();
-        if inner.waiting.len() >= WAITING_MAX {
+        if inner.queue.len() >= QUEUE_MAX {
             drop(inner);
-            return drop(thing);
+            return drop(value);
         }
-        inner.waiting.push(thing);
-        if !inner.is_emptied {
+        inner.queue.push(value);
+        if !inner.has_worker {
             let background = self.clone();
             let thread = std::thread::Builder::new().name("background-drop".to_owned());
-            inner.is_emptied = thread.spawn(move || background.empty()).is_ok();
+            inner.has_worker = thread.spawn(move || background.drain()).is_ok();
         }
     }
 
-    fn empty(&self) {
+    fn drain(&self) {
         loop {
             let mut inner = self.0.lock();
-            let things = std::mem::take(&mut inner.waiting);
-            inner.is_emptied = !things.is_empty();
+            let values = std::mem::take(&mut inner.queue);
+            inner.has_worker = !values.is_empty();
             drop(inner);
-            if things.is_empty() {
+            if values.is_empty() {
                 return;
             }
-            drop(things);
+            drop(values);
         }
     }
 }
@@ -61,9 +61,9 @@ mod tests {
     use super::*;
 
     /// Is freed when it has heard a word.
-    struct Slow(Receiver<()>, SyncSender<()>);
+    struct SlowDrop(Receiver<()>, SyncSender<()>);
 
-    impl Drop for Slow {
+    impl Drop for SlowDrop {
         fn drop(&mut self) {
             let _gone = self.0.recv_timeout(Duration::from_secs(10));
             let _gone = self.1.send(());
@@ -71,18 +71,18 @@ mod tests {
     }
 
     #[test]
-    fn things_are_freed_in_the_background_one_after_the_other() {
+    fn values_are_dropped_in_the_background_in_order() {
         let background = BackgroundDrop::default();
         let (freed_tx, freed) = sync_channel(2);
-        let words = [0, 1].map(|_| {
-            let (word_tx, word) = sync_channel(1);
-            background.put(Slow(word, freed_tx.clone()));
-            word_tx
+        let signals = [0, 1].map(|_| {
+            let (signal_tx, signal) = sync_channel(1);
+            background.put(SlowDrop(signal, freed_tx.clone()));
+            signal_tx
         });
         let short = Duration::from_millis(1);
         assert_eq!(freed.recv_timeout(short), Err(RecvTimeoutError::Timeout));
-        for word in words {
-            word.send(()).unwrap();
+        for signal in signals {
+            signal.send(()).unwrap();
             freed.recv_timeout(Duration::from_secs(10)).unwrap();
         }
     }

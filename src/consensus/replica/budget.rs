@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The state gets one of so many parts of a process's memory. A node that receives a snapshot holds two states. Its sender
 /// may hold a log of the state's size. The rest is for buffers and for the program around the node.
-const PARTS: u64 = 4;
+const MEMORY_PER_STATE: u64 = 4;
 
 /// How much memory a node may use, in bytes. What its system does not tell is absent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ impl Budget {
         let Some(memory) = [self.process, group, machine].into_iter().flatten().min() else {
             return u64::MAX;
         };
-        let state = (memory - self.log.min(memory / 2)) / PARTS;
+        let state = (memory - self.log.min(memory / 2)) / MEMORY_PER_STATE;
         (state >> 20).max(1) << 20
     }
 }
@@ -46,16 +46,16 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn the_state_gets_a_quarter_of_the_least_limit_beside_the_log() {
+    fn the_state_gets_a_quarter_of_the_lowest_limit_minus_the_log() {
         let machine = Budget { machine: Some(8256 * MIB), log: 64 * MIB, ..Budget::default() };
-        let of = |budget: Budget, nodes| budget.state_max(nodes) / MIB;
-        assert_eq!([1, 2, 3, 4, 5].map(|nodes| of(machine, nodes)), [2048, 1016, 500, 500, 242]);
-        assert_eq!(of(Budget { process: Some(464 * MIB), ..machine }, 4), 100);
+        let mib = |budget: Budget, nodes| budget.state_max(nodes) / MIB;
+        assert_eq!([1, 2, 3, 4, 5].map(|nodes| mib(machine, nodes)), [2048, 1016, 500, 500, 242]);
+        assert_eq!(mib(Budget { process: Some(464 * MIB), ..machine }, 4), 100);
         // A container of its own, and one that all nodes share.
-        assert_eq!(of(Budget { group: Some((1088 * MIB, 1)), ..machine }, 4), 256);
-        assert_eq!(of(Budget { group: Some((1088 * MIB, 9)), ..machine }, 4), 52);
-        assert_eq!(of(Budget { process: Some(64 * MIB), ..machine }, 0), 8);
-        assert_eq!(of(Budget { process: Some(0), ..machine }, 1), 1);
+        assert_eq!(mib(Budget { group: Some((1088 * MIB, 1)), ..machine }, 4), 256);
+        assert_eq!(mib(Budget { group: Some((1088 * MIB, 9)), ..machine }, 4), 52);
+        assert_eq!(mib(Budget { process: Some(64 * MIB), ..machine }, 0), 8);
+        assert_eq!(mib(Budget { process: Some(0), ..machine }, 1), 1);
         assert_eq!(Budget::default().state_max(1), u64::MAX);
     }
 }

@@ -16,16 +16,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::time::{Clock, Reading, Timestamp, UNNOTICED, UnixOffset};
+use crate::time::{Clock, DRIFT_TOLERANCE, Reading, Timestamp, UnixOffset};
 
 /// What a leader says may be so far behind this node's reckoning without a correction: it was under way.
-const UNDER_WAY_MAX: Duration = Duration::from_secs(1);
+const TRANSIT_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// A thousandth: faster than a processor's crystal is wrong, slow enough that a deadline does not notice.
 const SLEW: u32 = 1000;
 
 /// Wall clocks that differ by no more agree: machines that ask time servers do.
-pub(crate) const AGREED: Duration = Duration::from_secs(1);
+pub(crate) const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
 /// One node's reckoning.
 #[derive(Debug)]
@@ -35,40 +35,40 @@ pub(crate) struct ClusterTime {
     live_after: u64,
     inner: Mutex<Inner>,
     /// Whose turn it is to tell the log of Unix time.
-    pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) update_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    reckoning: Option<Reckoning>,
+    estimate: Option<Estimate>,
     /// How far Unix time is ahead of the cluster's time, as this node's state has it.
     offset: Option<UnixOffset>,
     /// By how many milliseconds this machine's wall clock is ahead of the Unix time that the voters agreed on.
-    astray: i64,
+    skew_ms: i64,
 }
 
 /// The cluster's time when the steady clock of this machine stood at `when`.
 #[derive(Clone, Copy, Debug)]
-struct Reckoning {
+struct Estimate {
     at: Duration,
-    when: Duration,
+    steady_at: Duration,
 }
 
-impl Reckoning {
+impl Estimate {
     const fn now(&self, steady: Duration) -> Duration {
-        self.at.saturating_add(steady.saturating_sub(self.when))
+        self.at.saturating_add(steady.saturating_sub(self.steady_at))
     }
 }
 
 /// What a leader's wall clock has to say about the replicated Unix time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum Drift {
     /// Nothing.
     None,
     /// It is a little off: the clock was corrected, or it is another machine's.
-    Moved(UnixOffset),
+    Small(UnixOffset),
     /// It is far off, or not known yet. Others have to be asked.
-    Doubtful(UnixOffset),
+    Large(UnixOffset),
 }
 
 const fn since_epoch(at: Timestamp) -> Duration {
@@ -81,8 +81,8 @@ fn timestamp(at: Duration) -> Timestamp {
 
 impl Inner {
     /// What the wall clock says against the cluster's time; none without a reckoning.
-    fn measured(&self, reading: Reading) -> Option<UnixOffset> {
-        let steady = timestamp(self.reckoning?.now(reading.steady));
+    fn wall_offset(&self, reading: Reading) -> Option<UnixOffset> {
+        let steady = timestamp(self.estimate?.now(reading.steady));
         Some(UnixOffset::between(reading.unix, steady))
     }
 }
@@ -90,55 +90,55 @@ impl Inner {
 impl ClusterTime {
     /// A reckoning that knows nothing yet.
     pub(crate) fn new(clock: Clock, live_after: u64) -> Self {
-        let turn = tokio::sync::Mutex::default();
-        Self { clock, live_after, inner: Mutex::default(), turn }
+        let update_lock = tokio::sync::Mutex::default();
+        Self { clock, live_after, inner: Mutex::default(), update_lock }
     }
 
     /// Takes in the stamp of an entry that was applied.
-    pub(crate) fn hear(&self, index: u64, at: Timestamp) {
+    pub(crate) fn observe(&self, index: u64, at: Timestamp) {
         if index <= self.live_after {
             return;
         }
-        let said = since_epoch(at);
+        let stamped = since_epoch(at);
         let mut inner = self.inner.lock();
         let steady = self.clock.elapsed();
-        let at = inner.reckoning.map_or(said, |reckoning| {
-            let now = reckoning.now(steady);
-            let step = steady.saturating_sub(reckoning.when) / SLEW;
-            let ahead = now.saturating_sub(said.saturating_add(UNDER_WAY_MAX));
-            now.saturating_sub(step.min(ahead)).max(said)
+        let at = inner.estimate.map_or(stamped, |estimate| {
+            let now = estimate.now(steady);
+            let step = steady.saturating_sub(estimate.steady_at) / SLEW;
+            let ahead = now.saturating_sub(stamped.saturating_add(TRANSIT_DELAY_MAX));
+            now.saturating_sub(step.min(ahead)).max(stamped)
         });
-        inner.reckoning = Some(Reckoning { at, when: steady });
+        inner.estimate = Some(Estimate { at, steady_at: steady });
     }
 
     /// Forgets the time of a cluster that this node has left.
-    pub(crate) fn forget(&self) {
-        self.inner.lock().reckoning = None;
+    pub(crate) fn reset(&self) {
+        self.inner.lock().estimate = None;
     }
 
     /// Takes in how far Unix time is ahead in the state of this node.
-    pub(crate) fn note_offset(&self, offset: Option<UnixOffset>) {
+    pub(crate) fn set_offset(&self, offset: Option<UnixOffset>) {
         self.inner.lock().offset = offset;
     }
 
     /// Tells the cluster's time as far as this node knows it; by the wall clock as long as it has heard no leader.
     pub(crate) fn now(&self) -> Timestamp {
-        let reckoning = self.inner.lock().reckoning;
-        let now = |reckoning: Reckoning| timestamp(reckoning.now(self.clock.elapsed()));
-        reckoning.map_or_else(|| self.clock.now(), now)
+        let estimate = self.inner.lock().estimate;
+        let now = |estimate: Estimate| timestamp(estimate.now(self.clock.elapsed()));
+        estimate.map_or_else(|| self.clock.now(), now)
     }
 
     /// Tells Unix time: by the wall clock of this machine, unless that is far from what the log says.
     pub(crate) fn unix(&self) -> Timestamp {
         let reading = self.clock.read();
         let inner = self.inner.lock();
-        let (Some(measured), Some(offset)) = (inner.measured(reading), inner.offset) else {
+        let (Some(measured), Some(offset)) = (inner.wall_offset(reading), inner.offset) else {
             return reading.unix;
         };
-        if measured.distance(offset) <= AGREED {
+        if measured.distance(offset) <= CLOCK_TOLERANCE {
             return reading.unix;
         }
-        let now = inner.reckoning.map_or(Duration::ZERO, |reckoning| reckoning.now(reading.steady));
+        let now = inner.estimate.map_or(Duration::ZERO, |estimate| estimate.now(reading.steady));
         offset.to_unix(timestamp(now))
     }
 
@@ -147,44 +147,44 @@ impl ClusterTime {
     pub(crate) fn stamp(&self, replicated: impl FnOnce() -> Timestamp) -> Timestamp {
         let mut inner = self.inner.lock();
         let steady = self.clock.elapsed();
-        let at = match &inner.reckoning {
-            Some(reckoning) => reckoning.now(steady),
+        let at = match &inner.estimate {
+            Some(estimate) => estimate.now(steady),
             None => {
                 let by_wall = inner.offset.unwrap_or_default().to_steady(self.clock.now());
                 since_epoch(by_wall.max(replicated()))
             }
         };
-        inner.reckoning = Some(Reckoning { at, when: steady });
+        inner.estimate = Some(Estimate { at, steady_at: steady });
         timestamp(at)
     }
 
     /// Compares the wall clock with the replicated Unix time. This node leads and has stamped.
-    pub(crate) fn news(&self) -> News {
+    pub(crate) fn drift(&self) -> Drift {
         let reading = self.clock.read();
         let inner = self.inner.lock();
-        let Some(measured) = inner.measured(reading) else {
-            return News::None;
+        let Some(measured) = inner.wall_offset(reading) else {
+            return Drift::None;
         };
-        let right = UnixOffset::from_millis(measured.as_millis().saturating_sub(inner.astray));
-        match inner.offset.map(|offset| offset.distance(right)) {
-            Some(distance) if distance <= UNNOTICED => News::None,
-            Some(distance) if distance <= AGREED => News::Moved(right),
-            _ => News::Doubtful(measured),
+        let corrected = UnixOffset::from_millis(measured.as_millis().saturating_sub(inner.skew_ms));
+        match inner.offset.map(|offset| offset.distance(corrected)) {
+            Some(distance) if distance <= DRIFT_TOLERANCE => Drift::None,
+            Some(distance) if distance <= CLOCK_TOLERANCE => Drift::Small(corrected),
+            _ => Drift::Large(measured),
         }
     }
 
     /// What the wall clock of this machine says against the cluster's time; none as long as no leader was heard of.
-    pub(crate) fn measured(&self) -> Option<UnixOffset> {
+    pub(crate) fn wall_offset(&self) -> Option<UnixOffset> {
         let reading = self.clock.read();
-        self.inner.lock().measured(reading)
+        self.inner.lock().wall_offset(reading)
     }
 
     /// Notes what the voters agreed on when the wall clock of this machine said `measured`. Tells whether it is another distance
     /// from theirs than before.
-    pub(crate) fn agree(&self, measured: UnixOffset, agreed: UnixOffset) -> bool {
-        let astray = measured.as_millis().saturating_sub(agreed.as_millis());
-        let before = std::mem::replace(&mut self.inner.lock().astray, astray);
-        UnixOffset::from_millis(before).distance(UnixOffset::from_millis(astray)) > AGREED
+    pub(crate) fn record_skew(&self, measured: UnixOffset, agreed: UnixOffset) -> bool {
+        let skew_ms = measured.as_millis().saturating_sub(agreed.as_millis());
+        let before = std::mem::replace(&mut self.inner.lock().skew_ms, skew_ms);
+        UnixOffset::from_millis(before).distance(UnixOffset::from_millis(skew_ms)) > CLOCK_TOLERANCE
     }
 }
 
@@ -238,33 +238,33 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_leader_goes_on_where_the_one_before_stood() {
+    async fn a_new_leader_continues_the_previous_leaders_time() {
         for wall in [1, 10_000 * HOUR] {
             let (_, time) = with_wall(wall);
-            time.hear(7, Timestamp::from_millis(10 * HOUR));
+            time.observe(7, Timestamp::from_millis(10 * HOUR));
             advance(Duration::from_secs(5)).await;
             assert_eq!(stamp(&time), 10 * HOUR + 5_000);
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_under_way_does_not_hold_the_time_up() {
+    async fn transit_delay_does_not_slow_the_clock() {
         let (_, time) = with_wall(10 * HOUR);
         stamp(&time);
         for _ in 0..1_000 {
             let at = time.now();
             advance(Duration::from_millis(20)).await;
-            time.hear(1, at);
+            time.observe(1, at);
         }
         assert_eq!(time.now().as_millis(), 10 * HOUR + 20_000);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_entry_that_was_held_up_for_long_takes_no_time_back() {
+    async fn a_delayed_entry_does_not_rewind_the_clock() {
         let (_, time) = with_wall(10 * HOUR);
         let stale = time.stamp(|| Timestamp::ZERO);
         advance(Duration::from_secs(15)).await;
-        time.hear(1, stale);
+        time.observe(1, stale);
         let now = stamp(&time);
         assert!((10 * HOUR + 14_900..=10 * HOUR + 15_000).contains(&now), "{now}");
     }
@@ -273,7 +273,7 @@ mod tests {
     async fn a_follower_whose_clock_is_a_little_fast_stays_with_its_leader() {
         let (_, time) = with_wall(10 * HOUR);
         for second in 0..20_000 {
-            time.hear(1, Timestamp::from_millis(10 * HOUR + second * 1_000));
+            time.observe(1, Timestamp::from_millis(10 * HOUR + second * 1_000));
             advance(Duration::from_micros(1_000_500)).await;
         }
         let ahead = time.now().as_millis() - (10 * HOUR + 20_000_000);
@@ -286,7 +286,7 @@ mod tests {
         assert_eq!(with_wall(10 * HOUR).1.stamp(replicated).as_millis(), 10 * HOUR);
         // Unix time was two hours ahead of the replicated clock, so that five hours have gone by.
         let (_, time) = with_wall(12 * HOUR);
-        time.note_offset(Some(UnixOffset::from_millis(2 * HOUR.cast_signed())));
+        time.set_offset(Some(UnixOffset::from_millis(2 * HOUR.cast_signed())));
         assert_eq!(time.stamp(replicated).as_millis(), 10 * HOUR);
         let (_, slow) = with_wall(1);
         slow.stamp(replicated);
@@ -296,34 +296,36 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn entries_of_before_the_start_say_nothing_about_now() {
+    async fn replayed_entries_do_not_set_the_clock() {
         let (wall, _) = with_wall(10 * HOUR);
         let clock = Clock::new(move || Timestamp::from_millis(wall.load(Ordering::Relaxed)));
         let time = ClusterTime::new(clock, 100);
-        time.hear(100, Timestamp::from_millis(HOUR));
+        time.observe(100, Timestamp::from_millis(HOUR));
         assert_eq!(time.now().as_millis(), 10 * HOUR);
-        time.hear(101, Timestamp::from_millis(HOUR));
+        time.observe(101, Timestamp::from_millis(HOUR));
         assert_eq!(time.now().as_millis(), HOUR);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_log_hears_of_a_wall_clock_that_was_set_and_of_nothing_less() {
+    async fn only_significant_wall_clock_changes_count_as_drift() {
         let (wall, time) = with_wall(10 * HOUR);
-        assert_eq!(time.news(), News::None, "it has not stamped");
+        assert_eq!(time.drift(), Drift::None, "it has not stamped");
         stamp(&time);
-        assert_eq!(time.news(), News::Doubtful(UnixOffset::default()), "nobody has told it yet");
-        time.note_offset(Some(UnixOffset::default()));
+        assert_eq!(time.drift(), Drift::Large(UnixOffset::default()), "nobody has told it yet");
+        time.set_offset(Some(UnixOffset::default()));
         for (by, expected) in [
-            (3, News::None),
-            (60, News::Moved(UnixOffset::from_millis(60))),
-            (HOUR, News::Doubtful(UnixOffset::from_millis(HOUR.cast_signed()))),
+            (3, Drift::None),
+            (60, Drift::Small(UnixOffset::from_millis(60))),
+            (HOUR, Drift::Large(UnixOffset::from_millis(HOUR.cast_signed()))),
         ] {
             wall.store(10 * HOUR + by, Ordering::Relaxed);
-            assert_eq!(time.news(), expected);
+            assert_eq!(time.drift(), expected);
         }
         assert_eq!(time.unix().as_millis(), 10 * HOUR, "the log's word against one clock");
-        assert!(time.agree(UnixOffset::from_millis(HOUR.cast_signed()), UnixOffset::default()));
-        assert_eq!(time.news(), News::None, "the voters know better");
+        assert!(
+            time.record_skew(UnixOffset::from_millis(HOUR.cast_signed()), UnixOffset::default())
+        );
+        assert_eq!(time.drift(), Drift::None, "the voters know better");
         wall.store(10 * HOUR + 500, Ordering::Relaxed);
         assert_eq!(time.unix().as_millis(), 10 * HOUR + 500);
     }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::links::Links;
 use super::log::LogStore;
-use super::machine::{ApplyGate, Machine};
+use super::machine::{ApplyGate, StateMachine};
 use super::network::Network;
 use super::raft::Types;
 use super::snapshots::Snapshots;
@@ -21,7 +21,7 @@ use crate::consensus::error::Error;
 use crate::ids::NodeId;
 
 /// The engine, with what it works on.
-pub(crate) type Raft = openraft::Raft<Types, Machine>;
+pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 
 /// Which engine runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) enum Phase {
     /// The engine of this number.
     Running(u64),
     /// None: it is being replaced.
-    Changing,
+    Restarting,
     /// None any more.
     Failed(String),
 }
@@ -40,22 +40,22 @@ pub(crate) struct Engines {
     /// The times of the engine that was started last.
     timing: parking_lot::Mutex<Timing>,
     /// When that engine had started.
-    started: parking_lot::Mutex<Instant>,
+    started_at: parking_lot::Mutex<Instant>,
     pub(crate) phase: watch::Sender<Phase>,
     /// The gate of the present engine's way to the state.
     pub(crate) gate: parking_lot::Mutex<ApplyGate>,
     /// One change at a time.
-    pub(crate) turn: tokio::sync::Mutex<u64>,
+    pub(crate) restart_lock: tokio::sync::Mutex<u64>,
 }
 
 impl Engines {
     pub(crate) fn new(timing: Timing) -> Self {
         Self {
             timing: parking_lot::Mutex::new(timing),
-            started: parking_lot::Mutex::new(Instant::now()),
+            started_at: parking_lot::Mutex::new(Instant::now()),
             phase: watch::Sender::new(Phase::Running(0)),
             gate: parking_lot::Mutex::default(),
-            turn: tokio::sync::Mutex::new(0),
+            restart_lock: tokio::sync::Mutex::new(0),
         }
     }
 
@@ -65,7 +65,7 @@ impl Engines {
 
     /// For how long the engine has run.
     pub(crate) fn age(&self) -> Duration {
-        self.started.lock().elapsed()
+        self.started_at.lock().elapsed()
     }
 
     /// Starts an engine on what the log and the state hold, with the times in effect.
@@ -82,10 +82,10 @@ impl Engines {
         *self.timing.lock() = timing;
         let gate = ApplyGate::default();
         *self.gate.lock() = gate.clone();
-        let machine = Machine::new(Arc::clone(state), gate, snapshots.clone());
+        let machine = StateMachine::new(Arc::clone(state), gate, snapshots.clone());
         let network = Network { links: Arc::clone(links), state: Arc::clone(state) };
         let raft = Raft::new(node, settings, network, log.clone(), machine).await;
-        *self.started.lock() = Instant::now();
+        *self.started_at.lock() = Instant::now();
         raft.map_err(|error| {
             disk_error(log, snapshots).unwrap_or_else(|| Error::Fatal(error.to_string()))
         })

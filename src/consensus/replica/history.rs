@@ -46,7 +46,7 @@ impl History {
     }
 
     /// Returns what this history implies about `formation`.
-    pub(crate) fn moved_to(&self, formation: FormationId) -> Self {
+    pub(crate) fn for_formation(&self, formation: FormationId) -> Self {
         if formation.branch() == self.formation.branch() {
             return Self { formation, ..self.clone() };
         }
@@ -56,7 +56,7 @@ impl History {
 
     /// Returns the history of `next`, which begins with this history's state at `revision`.
     pub(crate) fn continued_as(&self, next: FormationId, revision: u64) -> Self {
-        let (mut history, parent) = (self.moved_to(next), self.formation.branch());
+        let (mut history, parent) = (self.for_formation(next), self.formation.branch());
         if next.follows(self.formation) && next.branch() != parent {
             let kept = self.forks.iter().rev().take(FORKS_MAX - 1).rev().copied();
             history.forks = kept.chain([Fork { parent, revision }]).collect();
@@ -71,11 +71,11 @@ impl History {
     /// Returns whether `other` is obsolete: this is a later incarnation of its branch, or a backup
     /// that was restored after it began.
     pub(crate) fn replaces(&self, other: &Self) -> bool {
-        let (own, other) = (self.formation, other.formation);
-        if own.lineage == other.lineage {
-            return own.branch() == other.branch() && own.outranks(other);
+        let (ours, other) = (self.formation, other.formation);
+        if ours.lineage == other.lineage {
+            return ours.branch() == other.branch() && ours.outranks(other);
         }
-        own.is_restored() && own.founded_at() > other.founded_at()
+        ours.is_restored() && ours.founded_at() > other.founded_at()
     }
 
     /// Returns whether `other` yields to this history when both serve.
@@ -103,9 +103,9 @@ impl History {
                 !self.formation.is_some() || is_older && winner.origin == Origin::Unknown;
             return (self.is_provisional() || !may_continue).then_some(0);
         }
-        self.path().rev().find_map(|own| {
-            let theirs = winner.path().find(|theirs| theirs.parent == own.parent)?;
-            Some(own.revision.min(theirs.revision))
+        self.path().rev().find_map(|ours| {
+            let theirs = winner.path().find(|theirs| theirs.parent == ours.parent)?;
+            Some(ours.revision.min(theirs.revision))
         })
     }
 
@@ -134,7 +134,7 @@ mod tests {
         }
         let restored = History::new(FormationId::restored(2_000, 1), Origin::Established);
         let restarted = History::new(FormationId::founded(2_000, 1), Origin::Unknown);
-        for winner in [trunk.moved_to(trunk.formation.next(1)), restored.clone(), restarted] {
+        for winner in [trunk.for_formation(trunk.formation.next(1)), restored.clone(), restarted] {
             assert_eq!(trunk.diverged_at(&winner), None);
         }
         let newcomer = History::new(FormationId::founded(3_000, 1), Origin::Provisional);

@@ -17,21 +17,21 @@ use parking_lot::Mutex;
 use super::raft::Vote;
 
 /// A node uses this part of what others promise: it is safe while no clock runs five times as fast as another.
-const PART: u32 = 5;
+const SAFETY_DIVISOR: u32 = 5;
 
 /// What a leader notes before it asks the voters, and before it looks at what it stands on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Begun {
+pub(crate) struct LeaseStamp {
     /// By the steady clock.
     pub(crate) at: Duration,
     /// See `LogStore::footing`.
-    pub(crate) footing: u64,
+    pub(crate) version: u64,
 }
 
 /// A lease that was taken.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GrantedLease {
-    footing: u64,
+    version: u64,
     /// What was committed by then.
     pub(crate) committed: u64,
     renew_at: Duration,
@@ -40,14 +40,14 @@ pub(crate) struct GrantedLease {
 
 impl GrantedLease {
     /// Tells whether it holds, and has held since it was taken.
-    pub(crate) fn holds(&self, now: Begun) -> bool {
-        now.at < self.until && now.footing == self.footing
+    pub(crate) fn is_valid(&self, now: LeaseStamp) -> bool {
+        now.at < self.until && now.version == self.version
     }
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    held: Option<GrantedLease>,
+    current: Option<GrantedLease>,
     /// The leadership in which this node has called for another leader.
     renounced: Option<Vote>,
 }
@@ -58,32 +58,38 @@ pub(crate) struct Lease(Mutex<Inner>);
 
 impl Lease {
     /// Takes a lease for a part of what a majority has promised.
-    pub(crate) fn take(&self, begun: Begun, vote: Vote, committed: u64, promised: Duration) {
-        let Begun { at, footing } = begun;
-        let time = promised / PART;
+    pub(crate) fn acquire(
+        &self,
+        start: LeaseStamp,
+        vote: Vote,
+        committed: u64,
+        promised: Duration,
+    ) {
+        let LeaseStamp { at, version } = start;
+        let time = promised / SAFETY_DIVISOR;
         let (renew_at, until) = (at.saturating_add(time / 2), at.saturating_add(time));
         let mut lease = self.0.lock();
-        let is_later = lease.held.is_none_or(|held| held.footing != footing || held.until < until);
+        let is_later = lease.current.is_none_or(|it| it.version != version || it.until < until);
         if is_later && lease.renounced != Some(vote) {
-            lease.held = Some(GrantedLease { footing, committed, renew_at, until });
+            lease.current = Some(GrantedLease { version, committed, renew_at, until });
         }
     }
 
     /// The lease that was taken last, which may be over.
     pub(crate) fn last(&self) -> Option<GrantedLease> {
-        self.0.lock().held
+        self.0.lock().current
     }
 
     /// Tells, once for each lease, that the voters should be asked again before it is over.
-    pub(crate) fn is_due(&self, now: Duration) -> bool {
+    pub(crate) fn take_renewal(&self, now: Duration) -> bool {
         let mut lease = self.0.lock();
-        let due = lease.held.as_mut().filter(|held| held.renew_at <= now && now < held.until);
+        let due = lease.current.as_mut().filter(|it| it.renew_at <= now && now < it.until);
         // It is not due again.
-        due.map(|held| held.renew_at = held.until).is_some()
+        due.map(|it| it.renew_at = it.until).is_some()
     }
 
     /// Gives up the lease, and any other under this vote.
     pub(crate) fn renounce(&self, vote: Option<Vote>) {
-        *self.0.lock() = Inner { held: None, renounced: vote };
+        *self.0.lock() = Inner { current: None, renounced: vote };
     }
 }

@@ -17,12 +17,12 @@ use super::history::{History, Origin};
 use super::log;
 use super::peers::Peers;
 use super::raft::Types;
-use super::wire::{Answer, Call, SHORTCUTS_SINCE};
+use super::wire::{Answer, Call, DELEGATION_SINCE};
 use crate::codec;
 use crate::consensus::config::Config;
 use crate::host::Host;
 use crate::ids::{FormationId, GroupId, NodeId, Placement};
-use crate::transport::{Class, Peer, Purpose, TERMS_SINCE, Transport};
+use crate::transport::{CAPABILITIES_SINCE, Class, Peer, Purpose, Transport};
 
 /// The one Raft group there is today.
 const GROUP: GroupId = GroupId(0);
@@ -93,30 +93,31 @@ impl Links {
         self.history.borrow().clone()
     }
 
-    pub(crate) fn histories(&self) -> watch::Receiver<History> {
+    pub(crate) fn watch_history(&self) -> watch::Receiver<History> {
         self.history.subscribe()
     }
 
     /// Takes over the ancestry of `known`, if that is on this node's branch.
     pub(crate) fn set_history(&self, known: &History) {
-        self.history.send_modify(|own| {
-            if own.formation.branch() == known.formation.branch() {
-                *own = known.moved_to(own.formation);
-                self.log.set_provisional(own.is_provisional().then_some(own.formation.lineage));
+        self.history.send_modify(|current| {
+            if current.formation.branch() == known.formation.branch() {
+                *current = known.for_formation(current.formation);
+                self.log
+                    .set_provisional(current.is_provisional().then_some(current.formation.lineage));
             }
         });
     }
 
     pub(crate) fn set_formation(&self, formation: FormationId) {
         self.log.set_formation(formation);
-        self.history.send_modify(|history| *history = history.moved_to(formation));
+        self.history.send_modify(|history| *history = history.for_formation(formation));
         self.formation.send_replace(formation);
         self.committed.store(0, Ordering::SeqCst);
-        self.acks.forget();
+        self.acks.clear();
     }
 
     /// Notes what a follower is about to learn is committed: it may answer its clients before this node has applied as much.
-    pub(super) fn tell_committed(&self, request: &AppendEntriesRequest<Types>) {
+    pub(super) fn record_sent_commit(&self, request: &AppendEntriesRequest<Types>) {
         if let Some(committed) = &request.leader_commit {
             self.committed.fetch_max(committed.index(), Ordering::SeqCst);
         }
@@ -129,7 +130,7 @@ impl Links {
     }
 
     /// Has followers told at once what is committed.
-    pub(crate) fn want_commits(&self) {
+    pub(crate) fn flush_commits(&self) {
         self.commits_wanted.send_replace(());
     }
 
@@ -138,7 +139,7 @@ impl Links {
     }
 
     /// Ends each stream to a follower that lacks entries up to `index`. The engine purges no entry that a stream has yet to send.
-    pub(crate) fn note_purge(&self, index: u64) {
+    pub(crate) fn announce_purge(&self, index: u64) {
         self.purges.send_replace(index);
     }
 
@@ -158,13 +159,13 @@ impl Links {
     }
 
     /// Tells whether a peer can commit entries itself. During a rolling upgrade it may not.
-    pub(crate) fn knows_shortcuts(&self, peer: &Peer) -> bool {
-        self.transport.version(peer).is_some_and(|version| version >= SHORTCUTS_SINCE)
+    pub(crate) fn supports_delegation(&self, peer: &Peer) -> bool {
+        self.transport.version(peer).is_some_and(|version| version >= DELEGATION_SINCE)
     }
 
     /// Tells whether the link to a peer speaks a protocol with feature levels.
-    pub(crate) fn knows_levels(&self, peer: &Peer) -> bool {
-        self.transport.version(peer).is_none_or(|version| version >= TERMS_SINCE)
+    pub(crate) fn supports_levels(&self, peer: &Peer) -> bool {
+        self.transport.version(peer).is_none_or(|version| version >= CAPABILITIES_SINCE)
     }
 
     pub(crate) fn is_formation(&self, formation: FormationId) -> bool {
@@ -172,7 +173,7 @@ impl Links {
     }
 
     /// Waits until this node is in another incarnation than `formation`.
-    pub(crate) async fn left(&self, formation: FormationId) {
+    pub(crate) async fn wait_left(&self, formation: FormationId) {
         let mut formations = self.formation.subscribe();
         // The sender lives as long as this.
         let _left = formations.wait_for(|now| *now != formation).await.is_ok();

@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 
 use super::background_drop::BackgroundDrop;
 use super::raft::{LogEntry, LogId, Types, Vote};
-use super::settings::Followed;
-use super::witness::{self, Opened, Seen, Stand, Witness};
+use super::settings::AdoptedSettings;
+use super::witness::{self, Opened, Seen, Witness, WitnessHook};
 use crate::codec;
 use crate::command::{Level, Request};
 use crate::ids::{FormationId, NodeId};
@@ -30,9 +30,9 @@ use crate::storage::{Error, LogWriter, MemoryLog, Recovered, Write};
 /// The most bytes of entries that one AppendEntries carries, unless one entry alone is larger.
 const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// So many entries at most are taken out of the log while others wait for its lock.
-const TAKE_MAX: usize = 1024;
+const REMOVE_BATCH_LEN: usize = 1024;
 /// Up to so many bytes of entries are freed at once: for some thousand small ones it does not pay to wake a thread.
-const FREED_AT_ONCE_MAX: usize = 256 * 1024;
+const INLINE_DROP_BYTES_MAX: usize = 256 * 1024;
 
 /// The numbers under which the disk keeps values. They never change.
 pub(crate) const NODE: u8 = 1;
@@ -46,7 +46,7 @@ const SETTINGS: u8 = 6;
 const PROVISIONAL: u8 = 7;
 
 #[derive(Debug, Default)]
-struct Memory {
+struct LogData {
     log: MemoryLog<LogEntry>,
     purged: Option<LogId>,
     vote: Option<Vote>,
@@ -54,22 +54,22 @@ struct Memory {
     formation: FormationId,
     provisional: Option<u64>,
     /// The index of the last change of the members that this process has appended.
-    members_changed: u64,
+    membership_index: u64,
     /// The number of the last start.
     generation: Option<u64>,
     /// The shared settings that this node followed last.
-    settings: Option<Followed>,
+    settings: Option<AdoptedSettings>,
     /// Values that go to the disk with the next entries or vote.
-    unwritten: BTreeMap<u8, Bytes>,
+    dirty_slots: BTreeMap<u8, Bytes>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    memory: Mutex<Memory>,
+    memory: Mutex<LogData>,
     /// Grows with each vote and each change of the members.
-    footing: AtomicU64,
+    lease_version: AtomicU64,
     disk: Option<LogWriter<LogEntry>>,
-    stand: Stand,
+    witness: WitnessHook,
     background: BackgroundDrop,
 }
 
@@ -92,42 +92,42 @@ impl LogStore {
         place: &str,
         recovered: Recovered,
     ) -> Result<Self, Error> {
-        let strange = |what| move || Error::Damaged { place: place.to_owned(), offset: 0, what };
-        let mut memory = Memory::default();
+        let damaged = |what| move || Error::Damaged { place: place.to_owned(), offset: 0, what };
+        let mut memory = LogData::default();
         for (index, bytes) in recovered.entries {
             let entry: Option<LogEntry> = codec::decode(&bytes).ok();
             let entry = entry.filter(|entry| entry.index() == index);
-            let entry = entry.ok_or_else(strange("an entry that this version does not know"))?;
+            let entry = entry.ok_or_else(damaged("an entry that this version does not know"))?;
             if let openraft::EntryPayload::Normal(proposal) = &entry.payload
                 && proposal.0.raises_to() > Some(Level::NEWEST)
             {
-                return Err(strange("a feature level that only a later version supports")());
+                return Err(damaged("a feature level that only a later version supports")());
             }
             let size = size_on_disk(&entry);
             let pushed = memory.log.push(index, entry, size);
-            pushed.map_err(|_| strange("an entry out of its order")())?;
+            pushed.map_err(|_| damaged("an entry out of its order")())?;
         }
-        let wrong = || strange("a value that this version does not know")();
+        let bad_slot = || damaged("a value that this version does not know")();
         let slot = |slot: u8| recovered.slots.get(&slot);
         if let Some(bytes) = slot(VOTE) {
-            memory.vote = Some(codec::decode(bytes).map_err(|_| wrong())?);
+            memory.vote = Some(codec::decode(bytes).map_err(|_| bad_slot())?);
         }
         if let Some(bytes) = slot(COMMITTED) {
-            memory.committed = Some(codec::decode(bytes).map_err(|_| wrong())?);
+            memory.committed = Some(codec::decode(bytes).map_err(|_| bad_slot())?);
         }
         if let Some(bytes) = slot(FORMATION) {
-            memory.formation = codec::decode(bytes).map_err(|_| wrong())?;
+            memory.formation = codec::decode(bytes).map_err(|_| bad_slot())?;
         }
         memory.provisional = slot(PROVISIONAL).and_then(|bytes| codec::decode(bytes).ok()?);
         if let Some(bytes) = slot(GENERATION) {
-            memory.generation = Some(codec::decode(bytes).map_err(|_| wrong())?);
+            memory.generation = Some(codec::decode(bytes).map_err(|_| bad_slot())?);
         }
         if let Some(bytes) = slot(SETTINGS) {
-            let (generation, settings) = codec::decode(bytes).map_err(|_| wrong())?;
+            let (generation, settings) = codec::decode(bytes).map_err(|_| bad_slot())?;
             memory.settings = (memory.generation == generation).then_some(settings);
         }
         if let Some((_, id)) = &recovered.purged {
-            memory.purged = Some(codec::decode(id).map_err(|_| wrong())?);
+            memory.purged = Some(codec::decode(id).map_err(|_| bad_slot())?);
         }
         Ok(Self(Arc::new(Inner {
             memory: Mutex::new(memory),
@@ -137,8 +137,13 @@ impl LogStore {
     }
 
     /// Lets a witness in, and tells it what the log and the stored snapshot hold.
-    pub(crate) fn watch(&self, witness: Arc<dyn Witness>, node: NodeId, snapshot: Option<LogId>) {
-        self.0.stand.call(witness);
+    pub(crate) fn attach_witness(
+        &self,
+        witness: Arc<dyn Witness>,
+        node: NodeId,
+        snapshot: Option<LogId>,
+    ) {
+        self.0.witness.attach(witness);
         let memory = self.0.memory.lock();
         let formation = memory.formation;
         let opened = Opened {
@@ -150,13 +155,13 @@ impl LogStore {
             entries: memory.log.range(.., usize::MAX).iter().map(witness::logged).collect(),
         };
         drop(memory);
-        self.0.stand.tell(|| Seen::Opened(Box::new(opened)));
-        self.0.stand.tell(|| Seen::Formation(formation));
+        self.0.witness.report(|| Seen::Opened(Box::new(opened)));
+        self.0.witness.report(|| Seen::Formation(formation));
     }
 
     /// Where the witness of this node is told.
-    pub(crate) fn stand(&self) -> Stand {
-        self.0.stand.clone()
+    pub(crate) fn witness(&self) -> WitnessHook {
+        self.0.witness.clone()
     }
 
     /// The index up to which entries can go so that about `bytes` are left.
@@ -166,11 +171,11 @@ impl LogStore {
 
     /// The entries from `from` to `to`, up to about `bytes_max` bytes but at least one, and the id of the entry before them;
     /// none when they are not all there any more.
-    pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Option<Piece> {
+    pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Option<LogSlice> {
         let inner = self.0.memory.lock();
         let at =
             |index: u64| inner.log.range(index..=index, usize::MAX).first().map(RaftEntry::log_id);
-        let before = match from.checked_sub(1) {
+        let prev = match from.checked_sub(1) {
             Some(index) => {
                 let purged = inner.purged.filter(|id| id.index() == index);
                 Some(at(index).or(purged)?)
@@ -178,8 +183,8 @@ impl LogStore {
             None => None,
         };
         let entries = inner.log.range(from..=to, bytes_max);
-        let is_there = entries.first().is_some_and(|first| first.index() == from);
-        is_there.then_some(Piece { before, entries })
+        let has_first = entries.first().is_some_and(|first| first.index() == from);
+        has_first.then_some(LogSlice { prev, entries })
     }
 
     /// The id of the entry at `index`, if it is there.
@@ -194,11 +199,11 @@ impl LogStore {
 
     /// Forgets everything but the node's identity. The files of a data folder are set aside.
     pub(crate) async fn clear(&self) -> Result<(), Error> {
-        self.move_footing();
+        self.invalidate_lease();
         self.write_through(Vec::new()).await?;
         let generation = self.0.memory.lock().generation;
-        *self.0.memory.lock() = Memory { generation, ..Memory::default() };
-        self.0.stand.tell(|| Seen::Cleared);
+        *self.0.memory.lock() = LogData { generation, ..LogData::default() };
+        self.0.witness.report(|| Seen::Cleared);
         let Some(disk) = &self.0.disk else { return Ok(()) };
         let (done, durable) = oneshot::channel();
         let done = Box::new(move |written| _ = done.send(written));
@@ -214,7 +219,7 @@ impl LogStore {
     pub(super) fn set_provisional(&self, lineage: Option<u64>) {
         let mut memory = self.0.memory.lock();
         if std::mem::replace(&mut memory.provisional, lineage) != lineage {
-            memory.unwritten.insert(PROVISIONAL, codec::encode(&lineage));
+            memory.dirty_slots.insert(PROVISIONAL, codec::encode(&lineage));
         }
     }
 
@@ -241,8 +246,8 @@ impl LogStore {
     }
 
     /// The index of the last change of the members that this process has appended. It may have been cut off since.
-    pub(crate) fn members_changed(&self) -> u64 {
-        self.0.memory.lock().members_changed
+    pub(crate) fn membership_index(&self) -> u64 {
+        self.0.memory.lock().membership_index
     }
 
     /// Tells whether anything was ever kept: entries, or a vote.
@@ -263,12 +268,12 @@ impl LogStore {
 
     /// Tells what this node stands on as a voter or leader: another number after each vote and each
     /// change of the members, before any other node can know of it.
-    pub(crate) fn footing(&self) -> u64 {
-        self.0.footing.load(Ordering::SeqCst)
+    pub(crate) fn lease_version(&self) -> u64 {
+        self.0.lease_version.load(Ordering::SeqCst)
     }
 
-    fn move_footing(&self) {
-        self.0.footing.fetch_add(1, Ordering::SeqCst);
+    fn invalidate_lease(&self) {
+        self.0.lease_version.fetch_add(1, Ordering::SeqCst);
     }
 
     /// The vote as it was last written: this node has given no later vote to any candidate.
@@ -280,28 +285,28 @@ impl LogStore {
     pub(crate) fn set_formation(&self, formation: FormationId) {
         let mut memory = self.0.memory.lock();
         memory.formation = formation;
-        memory.unwritten.insert(FORMATION, codec::encode(&formation));
+        memory.dirty_slots.insert(FORMATION, codec::encode(&formation));
         drop(memory);
-        self.0.stand.tell(|| Seen::Formation(formation));
+        self.0.witness.report(|| Seen::Formation(formation));
     }
 
     /// The shared settings that this node followed last, unless a release without them has run on this disk since.
-    pub(crate) fn settings(&self) -> Option<Followed> {
+    pub(crate) fn settings(&self) -> Option<AdoptedSettings> {
         self.0.memory.lock().settings
     }
 
     /// Notes the shared settings; they are durable together with the next entry or vote.
-    pub(crate) fn set_settings(&self, settings: Followed) {
+    pub(crate) fn set_settings(&self, settings: AdoptedSettings) {
         let mut memory = self.0.memory.lock();
         memory.settings = Some(settings);
         let value = codec::encode(&(memory.generation, settings));
-        memory.unwritten.insert(SETTINGS, value);
+        memory.dirty_slots.insert(SETTINGS, value);
     }
 
     /// Prepares for another engine on the same log. It takes all entries for durable, and learns from its leader what is committed
     /// behind `applied`.
-    pub(crate) async fn rest_at(&self, applied: Option<LogId>) -> Result<(), Error> {
-        self.move_footing();
+    pub(crate) async fn prepare_restart(&self, applied: Option<LogId>) -> Result<(), Error> {
+        self.invalidate_lease();
         self.0.memory.lock().committed = applied;
         self.write_through(Vec::new()).await
     }
@@ -314,9 +319,9 @@ impl LogStore {
         vote: Vote,
         formation: FormationId,
     ) -> Result<(), Error> {
-        let writes = self.forget_all(upto, vote, formation);
-        self.take_out(|log| log.purge_to(u64::MAX, TAKE_MAX));
-        self.0.stand.tell(|| Seen::StartedOver(witness::mark(upto), witness::ballot(&vote)));
+        let writes = self.stage_reset(upto, vote, formation);
+        self.remove_entries(|log| log.purge_to(u64::MAX, REMOVE_BATCH_LEN));
+        self.0.witness.report(|| Seen::StartedOver(witness::mark(upto), witness::ballot(&vote)));
         self.write_through(writes).await
     }
 
@@ -329,20 +334,20 @@ impl LogStore {
     ) -> Result<(), Error> {
         let term = self.0.memory.lock().vote.map_or(0, |vote| vote.leader_id.term);
         let vote = Vote::new(term.saturating_add(1), node);
-        let more = self.forget_all(upto, vote, formation);
+        let more = self.stage_reset(upto, vote, formation);
         self.0.memory.lock().log = MemoryLog::default();
-        let mut writes = self.unwritten();
+        let mut writes = self.take_dirty_slots();
         writes.extend(more);
         self.0.disk.as_ref().map_or(Ok(()), |disk| disk.write(writes))
     }
 
     /// Notes that the log begins anew; gives what is to be written, all of it at once.
-    fn forget_all(&self, upto: LogId, vote: Vote, formation: FormationId) -> Vec<Write<LogEntry>> {
-        self.move_footing();
+    fn stage_reset(&self, upto: LogId, vote: Vote, formation: FormationId) -> Vec<Write<LogEntry>> {
+        self.invalidate_lease();
         self.set_formation(formation);
         let mut memory = self.0.memory.lock();
         (memory.purged, memory.vote, memory.committed) = (Some(upto), Some(vote), Some(upto));
-        memory.unwritten.insert(COMMITTED, codec::encode(&upto));
+        memory.dirty_slots.insert(COMMITTED, codec::encode(&upto));
         // All entries go, also those behind the place up to which they count as forgotten.
         let all = Write::Truncate { from: 0 };
         let purge = Write::Purge { index: upto.index(), id: codec::encode(&upto) };
@@ -351,20 +356,20 @@ impl LogStore {
 
     /// Takes entries out, piece by piece. Many of them are freed by a thread that the caller does
     /// not wait for, few at once.
-    fn take_out(&self, mut take: impl FnMut(&mut MemoryLog<LogEntry>) -> Vec<LogEntry>) {
+    fn remove_entries(&self, mut take: impl FnMut(&mut MemoryLog<LogEntry>) -> Vec<LogEntry>) {
         let (mut all, mut bytes) = (Vec::new(), 0);
         loop {
             let mut memory = self.0.memory.lock();
             let before = memory.log.bytes();
-            let taken = take(&mut memory.log);
+            let batch = take(&mut memory.log);
             bytes += before.saturating_sub(memory.log.bytes());
             drop(memory);
-            if taken.is_empty() {
+            if batch.is_empty() {
                 break;
             }
-            all.push(taken);
+            all.push(batch);
         }
-        if bytes > FREED_AT_ONCE_MAX {
+        if bytes > INLINE_DROP_BYTES_MAX {
             self.0.background.put(all);
         }
     }
@@ -379,8 +384,8 @@ impl LogStore {
     }
 
     /// What has to be written before anything else.
-    fn unwritten(&self) -> Vec<Write<LogEntry>> {
-        let unwritten = std::mem::take(&mut self.0.memory.lock().unwritten);
+    fn take_dirty_slots(&self) -> Vec<Write<LogEntry>> {
+        let unwritten = std::mem::take(&mut self.0.memory.lock().dirty_slots);
         unwritten.into_iter().map(|(slot, value)| Write::Set { slot, value }).collect()
     }
 
@@ -389,7 +394,7 @@ impl LogStore {
         let Some(disk) = &self.0.disk else {
             return Ok(());
         };
-        let mut writes = self.unwritten();
+        let mut writes = self.take_dirty_slots();
         writes.extend(more);
         let (done, durable) = oneshot::channel();
         // Who no longer waits needs no answer.
@@ -399,7 +404,7 @@ impl LogStore {
 
     /// Gives the number of this start: the clock's, and greater than those of all starts before, also when the clock has gone
     /// back since. It is durable when it is given.
-    pub(crate) async fn begin(&self, now: u64) -> Result<u64, Error> {
+    pub(crate) async fn next_generation(&self, now: u64) -> Result<u64, Error> {
         let generation = {
             let last = &mut self.0.memory.lock().generation;
             *last.insert(last.map_or(now, |last| now.max(last.saturating_add(1))))
@@ -426,9 +431,9 @@ impl LogStore {
 
 /// Some consecutive entries.
 #[derive(Debug)]
-pub(crate) struct Piece {
+pub(crate) struct LogSlice {
     /// The id of the entry before the first; none when that is the first of all.
-    pub(crate) before: Option<LogId>,
+    pub(crate) prev: Option<LogId>,
     pub(crate) entries: Vec<LogEntry>,
 }
 
@@ -496,12 +501,12 @@ impl RaftLogStorage<Types> for LogStore {
             // In one step: a reader that sees the new footing and then looks at the vote must not
             // find the old one.
             let mut memory = self.0.memory.lock();
-            self.move_footing();
+            self.invalidate_lease();
             memory.vote = Some(*vote);
         }
         let write = Write::Set { slot: VOTE, value: codec::encode(vote) };
         self.write_through(vec![write]).await?;
-        self.0.stand.tell(|| Seen::Voted(witness::ballot(vote)));
+        self.0.witness.report(|| Seen::Voted(witness::ballot(vote)));
         Ok(())
     }
 
@@ -509,11 +514,11 @@ impl RaftLogStorage<Types> for LogStore {
         let mut memory = self.0.memory.lock();
         memory.committed = committed;
         if let Some(committed) = committed.filter(|_| self.0.disk.is_some()) {
-            memory.unwritten.insert(COMMITTED, codec::encode(&committed));
+            memory.dirty_slots.insert(COMMITTED, codec::encode(&committed));
         }
         drop(memory);
         if let Some(committed) = committed {
-            self.0.stand.tell(|| Seen::Committed(witness::mark(committed)));
+            self.0.witness.report(|| Seen::Committed(witness::mark(committed)));
         }
         Ok(())
     }
@@ -533,10 +538,10 @@ impl RaftLogStorage<Types> for LogStore {
         let changes_members =
             |entry: &LogEntry| matches!(entry.payload, openraft::EntryPayload::Membership(_));
         if let Some((index, ..)) = entries.iter().rfind(|(_, _, entry)| changes_members(entry)) {
-            self.move_footing();
-            self.0.memory.lock().members_changed = *index;
+            self.invalidate_lease();
+            self.0.memory.lock().membership_index = *index;
         }
-        let mut writes = self.unwritten();
+        let mut writes = self.take_dirty_slots();
         if self.0.disk.is_some() {
             let write = |(index, _, entry): &(u64, usize, LogEntry)| Write::Entry {
                 index: *index,
@@ -545,26 +550,26 @@ impl RaftLogStorage<Types> for LogStore {
             writes.extend(entries.iter().map(write));
         }
         let last = entries.last().map(|(_, _, entry)| witness::mark(entry.log_id()));
-        let logged = self.0.stand.is_taken().then(|| {
+        let logged = self.0.witness.is_attached().then(|| {
             entries.iter().map(|(_, _, entry)| witness::logged(entry)).collect::<Vec<_>>()
         });
         self.push(entries)?;
-        self.0.stand.tell(|| Seen::Appended(logged.unwrap_or_default()));
-        let stand = self.stand();
-        let durable = move || {
+        self.0.witness.report(|| Seen::Appended(logged.unwrap_or_default()));
+        let hook = self.witness();
+        let report_durable = move || {
             if let Some(last) = last {
-                stand.tell(|| Seen::Durable(last));
+                hook.report(|| Seen::Durable(last));
             }
         };
         match &self.0.disk {
             None => {
-                durable();
+                report_durable();
                 callback.io_completed(Ok(()));
             }
             Some(disk) => {
                 let done = move |written: Result<(), Error>| {
                     if written.is_ok() {
-                        durable();
+                        report_durable();
                     }
                     callback.io_completed(written.map_err(io::Error::from));
                 };
@@ -576,15 +581,15 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let from = last.map_or(0, |id| id.index().saturating_add(1));
-        self.take_out(|log| log.truncate_from(from, TAKE_MAX));
-        self.0.stand.tell(|| Seen::Truncated(from));
+        self.remove_entries(|log| log.truncate_from(from, REMOVE_BATCH_LEN));
+        self.0.witness.report(|| Seen::Truncated(from));
         self.write_behind(Write::Truncate { from }).await
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
         self.0.memory.lock().purged = Some(upto);
-        self.take_out(|log| log.purge_to(upto.index(), TAKE_MAX));
-        self.0.stand.tell(|| Seen::Purged(witness::mark(upto)));
+        self.remove_entries(|log| log.purge_to(upto.index(), REMOVE_BATCH_LEN));
+        self.0.witness.report(|| Seen::Purged(witness::mark(upto)));
         self.write_behind(Write::Purge { index: upto.index(), id: codec::encode(&upto) }).await
     }
 }

@@ -16,9 +16,9 @@ use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::long;
+use super::long_entry;
 use super::raft::{LogEntry, LogId, SnapshotMeta, StoredMembership, Types};
-use super::snapshots::{Received, Saving, SnapshotData, Snapshots};
+use super::snapshots::{PendingFile, ReceivedSnapshot, SnapshotData, Snapshots};
 use super::state::State;
 use super::witness::{self, Applied, Deed, Seen};
 use crate::command::{Action, Entry};
@@ -26,12 +26,12 @@ use crate::keyspace::{Keyspace, Restore, Snapshot};
 
 /// The state machine.
 #[derive(Clone, Debug)]
-pub(crate) struct Machine {
+pub(crate) struct StateMachine {
     state: Arc<State>,
     gate: ApplyGate,
     snapshots: Snapshots,
     /// Whether there was a snapshot of this state, where no disk tells.
-    was_taken: Arc<AtomicBool>,
+    has_snapshot: Arc<AtomicBool>,
 }
 
 /// The way to the state, which is closed for an engine that another has replaced.
@@ -45,7 +45,7 @@ impl ApplyGate {
     }
 
     /// Does what changes the state, unless it is closed.
-    fn pass(&self, change: impl FnOnce()) -> Result<(), io::Error> {
+    fn if_open(&self, change: impl FnOnce()) -> Result<(), io::Error> {
         // Cannot be closed as long as this is held.
         let is_closed = self.0.borrow();
         if *is_closed {
@@ -62,9 +62,9 @@ impl ApplyGate {
     }
 }
 
-impl Machine {
+impl StateMachine {
     pub(crate) fn new(state: Arc<State>, gate: ApplyGate, snapshots: Snapshots) -> Self {
-        Self { state, gate, snapshots, was_taken: Arc::default() }
+        Self { state, gate, snapshots, has_snapshot: Arc::default() }
     }
 
     /// Makes a keyspace of a snapshot that lies here.
@@ -78,34 +78,34 @@ impl Machine {
     }
 
     /// Applies an entry that takes long: to a fork of the state, which takes its place when the entry may be seen.
-    async fn apply_aside(&self, entry: &LogEntry, ours: Arc<Entry>) -> Result<(), io::Error> {
+    async fn apply_long(&self, entry: &LogEntry, payload: Arc<Entry>) -> Result<(), io::Error> {
         let (id, state, start) = (entry.log_id(), Arc::clone(&self.state), Instant::now());
         // Each step under the gate: the next engine may work on the same entry.
-        self.gate.pass(|| state.long.hide(id))?;
-        let forked = long::aside(move || state.apply_to_fork(id, &ours)).await?;
-        self.gate.pass(|| self.state.long.offer(id, start.elapsed()))?;
+        self.gate.if_open(|| state.long.hide(id))?;
+        let forked = long_entry::run_blocking(move || state.apply_to_fork(id, &payload)).await?;
+        self.gate.if_open(|| self.state.long.mark_ready(id, start.elapsed()))?;
         tokio::select! {
             () = self.state.long.wait(id) => {}
             () = self.gate.closed() => {}
         }
-        self.gate.pass(|| {
+        self.gate.if_open(|| {
             self.state.long.reveal(id);
-            let deed = self.state.take_fork(id, forked);
-            finish_one(&self.state, entry, None, deed);
+            let deed = self.state.install_fork(id, forked);
+            finish_apply(&self.state, entry, None, deed);
         })
     }
 
     /// Stores a snapshot that lies here, unless this disk has it.
-    async fn keep(&self, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
+    async fn persist(&self, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
         if self.snapshots.newest().is_some_and(|(newest, _)| newest == *meta) {
             return Ok(());
         }
         let failed = |error| self.snapshots.fail(error);
-        if let Some(saving) = self.snapshots.begin(meta).map_err(failed)? {
-            let copy = move |saving: &mut Saving| {
-                snapshot.chunks().try_for_each(|chunk| saving.put(&chunk?))
+        if let Some(file) = self.snapshots.begin(meta).map_err(failed)? {
+            let copy = move |file: &mut PendingFile| {
+                snapshot.chunks().try_for_each(|chunk| file.put(&chunk?))
             };
-            saving.run(copy).await.map_err(failed)?;
+            file.finish_with(copy).await.map_err(failed)?;
         }
         Ok(())
     }
@@ -121,11 +121,11 @@ pub(crate) fn apply_one(state: &State, entry: &LogEntry) {
             (Some(StoredMembership::new(Some(id), membership.clone())), None)
         }
     };
-    finish_one(state, entry, membership, deed);
+    finish_apply(state, entry, membership, deed);
 }
 
 /// Notes and tells that an entry is applied.
-fn finish_one(
+fn finish_apply(
     state: &State,
     entry: &LogEntry,
     membership: Option<StoredMembership>,
@@ -138,11 +138,13 @@ fn finish_one(
     if state.advance(id, membership) || changes_sessions {
         state.record(|recorder| state.record_position(recorder));
     }
-    state.stand.tell(|| Seen::Applied(Box::new(Applied { logged: witness::logged(entry), deed })));
-    state.show(id);
+    state
+        .witness
+        .report(|| Seen::Applied(Box::new(Applied { logged: witness::logged(entry), deed })));
+    state.report_state(id);
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = SnapshotData;
     type SnapshotBuilder = Builder;
 
@@ -160,10 +162,10 @@ impl RaftStateMachine<Types> for Machine {
                 EntryPayload::Normal(proposal)
                     if self.state.is_long(entry.log_id(), &proposal.0) =>
                 {
-                    self.apply_aside(&entry, Arc::clone(&proposal.0)).await?;
+                    self.apply_long(&entry, Arc::clone(&proposal.0)).await?;
                 }
                 EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => {
-                    self.gate.pass(|| apply_one(&self.state, &entry))?;
+                    self.gate.if_open(|| apply_one(&self.state, &entry))?;
                 }
             }
             if let Some(responder) = responder {
@@ -193,23 +195,23 @@ impl RaftStateMachine<Types> for Machine {
     ) -> Result<(), io::Error> {
         let keyspace = if let SnapshotData::Received(received) = &snapshot {
             let received = received.lock().take();
-            let Received { keyspace, saving } = received
+            let ReceivedSnapshot { keyspace, file } = received
                 .ok_or_else(|| io::Error::other("a snapshot can be installed only once"))?;
-            if let Some(saving) = saving {
-                let saved = saving.run(|_| Ok(())).await;
+            if let Some(file) = file {
+                let saved = file.finish_with(|_| Ok(())).await;
                 saved.map_err(|error| self.snapshots.fail(error))?;
             }
             keyspace
         } else {
             let keyspace = self.restore(&snapshot)?;
-            self.keep(meta, snapshot).await?;
+            self.persist(meta, snapshot).await?;
             keyspace
         };
-        self.gate.pass(|| {
+        self.gate.if_open(|| {
             self.state.install(meta, keyspace);
             self.state.record(|recorder| self.state.record_position(recorder));
         })?;
-        self.was_taken.store(true, Ordering::SeqCst);
+        self.has_snapshot.store(true, Ordering::SeqCst);
         Ok(())
     }
 
@@ -224,9 +226,9 @@ impl RaftStateMachine<Types> for Machine {
             }));
         }
         // Taken anew: to keep an old one would keep a copy of all that was written since.
-        Ok(self.was_taken.load(Ordering::SeqCst).then(|| {
+        Ok(self.has_snapshot.load(Ordering::SeqCst).then(|| {
             let (meta, snapshot) = self.state.snapshot();
-            SnapshotOf::<Types, _> { meta, snapshot: SnapshotData::Taken(Arc::new(snapshot)) }
+            SnapshotOf::<Types, _> { meta, snapshot: SnapshotData::InMemory(Arc::new(snapshot)) }
         }))
     }
 }
@@ -237,7 +239,7 @@ pub(crate) struct Builder {
     meta: SnapshotMeta,
     /// None once it was built, and where there is no disk.
     snapshot: Option<Arc<Snapshot>>,
-    machine: Machine,
+    machine: StateMachine,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
@@ -245,16 +247,16 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Types, SnapshotData>, io::Error> {
         let snapshots = &self.machine.snapshots;
-        if let Some(taken) = self.snapshot.take() {
+        if let Some(snapshot) = self.snapshot.take() {
             let formation = snapshots.formation();
-            let saved = snapshots.save(self.meta.clone(), formation, Arc::clone(&taken)).await;
+            let saved = snapshots.save(self.meta.clone(), formation, Arc::clone(&snapshot)).await;
             saved.map_err(|error| snapshots.fail(error))?;
             // What was written meanwhile has left it many old chunks.
-            self.machine.state.free(taken);
+            self.machine.state.drop_in_background(snapshot);
         }
-        self.machine.was_taken.store(true, Ordering::SeqCst);
+        self.machine.has_snapshot.store(true, Ordering::SeqCst);
         let last = self.meta.last_log_id.map(witness::mark);
-        self.machine.state.stand.tell(|| Seen::SnapshotBuilt(last));
+        self.machine.state.witness.report(|| Seen::SnapshotBuilt(last));
         Ok(match snapshots.newest() {
             Some((meta, stored)) => {
                 SnapshotOf::<Types, _> { meta, snapshot: SnapshotData::Stored(stored) }

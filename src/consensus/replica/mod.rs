@@ -14,7 +14,7 @@ pub(super) mod history;
 pub(super) mod lease;
 pub(super) mod links;
 pub(super) mod log;
-pub(super) mod long;
+pub(super) mod long_entry;
 pub(super) mod machine;
 pub(super) mod network;
 pub(super) mod outbox;

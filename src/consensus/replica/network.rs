@@ -38,7 +38,7 @@ pub(crate) struct Network {
 
 /// What a client is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Use {
+enum ClientKind {
     Entries,
     Heartbeat,
 }
@@ -50,13 +50,13 @@ pub(crate) struct Client {
     state: Arc<State>,
     target: NodeId,
     placement: Placement,
-    use_: Use,
+    kind: ClientKind,
 }
 
 impl Network {
-    fn client(&self, target: NodeId, node: &Placement, use_: Use) -> Client {
+    fn client(&self, target: NodeId, node: &Placement, kind: ClientKind) -> Client {
         let (links, state) = (Arc::clone(&self.links), Arc::clone(&self.state));
-        Client { links, state, target, placement: node.clone(), use_ }
+        Client { links, state, target, placement: node.clone(), kind }
     }
 }
 
@@ -64,11 +64,11 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: NodeId, node: &Placement) -> Client {
-        self.client(target, node, Use::Entries)
+        self.client(target, node, ClientKind::Entries)
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, node: &Placement) -> Client {
-        self.client(target, node, Use::Heartbeat)
+        self.client(target, node, ClientKind::Heartbeat)
     }
 }
 
@@ -96,7 +96,7 @@ impl RaftNetworkV2<Types> for Client {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RpcError> {
-        self.links.tell_committed(&rpc);
+        self.links.record_sent_commit(&rpc);
         let Answer::Append(response) = self.call(&Call::Append(rpc), option.hard_ttl()).await?
         else {
             return Err(unexpected());
@@ -112,7 +112,7 @@ impl RaftNetworkV2<Types> for Client {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
-        if self.use_ == Use::Heartbeat {
+        if self.kind == ClientKind::Heartbeat {
             return stream_append_sequential(self, input, option);
         }
         Box::pin(async move {
@@ -126,7 +126,7 @@ impl RaftNetworkV2<Types> for Client {
             let (sender, receiver, _) = opened.map_err(|error| unreachable(&error))?;
             self.links.host.share().map_err(|error| unreachable(&error))?;
             let (links, state) = (Arc::clone(&self.links), Arc::clone(&self.state));
-            let can_commit = links.knows_shortcuts(&peer);
+            let can_commit = links.supports_delegation(&peer);
             let outbox = Outbox::new(Arc::clone(&links), state, self.target, can_commit);
             Ok(AppendStream::new(&links, outbox, (first, input), (sender, receiver))
                 .results(links.purges()))
@@ -191,26 +191,26 @@ impl Client {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let failed =
             |error: &crate::transport::Error| StreamingError::Unreachable(Unreachable::new(error));
-        let told = |text: &str| StreamingError::Unreachable(Unreachable::from_string(text));
+        let failure = |text: &str| StreamingError::Unreachable(Unreachable::from_string(text));
         let idle = self.links.config.snapshot_idle_timeout;
         let purpose = self.links.purpose(Class::Snapshot);
         let opened = self.links.transport.open(&self.peer(), purpose).await;
         let (mut sender, mut receiver, _) = opened.map_err(|error| failed(&error))?;
-        self.links.host.share().map_err(|error| told(&error.to_string()))?;
+        self.links.host.share().map_err(|error| failure(&error.to_string()))?;
         let header = codec::encode(&SnapshotHeader { vote, meta: snapshot.meta });
         let mut count = 0u64;
         for frame in std::iter::once(Ok(header)).chain(snapshot.snapshot.chunks()) {
-            let frame = frame.map_err(|error| told(&error.to_string()))?;
+            let frame = frame.map_err(|error| failure(&error.to_string()))?;
             sender.send_moving(&mut vec![frame], idle).await.map_err(|error| failed(&error))?;
             count = count.saturating_add(1);
         }
         sender.finish();
         let answer = tokio::time::timeout(idle, receiver.receive()).await;
-        let answer = answer.map_err(|_| told("no answer to a snapshot"))?;
+        let answer = answer.map_err(|_| failure("no answer to a snapshot"))?;
         let answer = answer.map_err(|error| failed(&error))?;
-        let answer = answer.ok_or_else(|| told("a snapshot was not taken"))?;
+        let answer = answer.ok_or_else(|| failure("a snapshot was not taken"))?;
         let done: SnapshotDone =
-            codec::decode(&answer).map_err(|_| told("a malformed answer to a snapshot"))?;
+            codec::decode(&answer).map_err(|_| failure("a malformed answer to a snapshot"))?;
         tracing::info!(peer = %self.peer().address, frames = count, "sent a snapshot");
         Ok(SnapshotResponse::new(done.vote))
     }

@@ -30,9 +30,9 @@ use crate::ids::NodeId;
 type Request = AppendEntriesRequest<Types>;
 
 /// How long a request waits for company.
-pub(super) const HELD_MAX: Duration = Duration::from_millis(1);
+pub(super) const BATCH_DELAY: Duration = Duration::from_millis(1);
 /// How many bytes of entries wait together at most.
-const HELD_BYTES_MAX: usize = 64 * 1024;
+const BATCH_BYTES_MAX: usize = 64 * 1024;
 
 /// A request that is not sent yet.
 struct UnsentRequest {
@@ -49,13 +49,13 @@ pub(crate) struct Outbox {
     follower: NodeId,
     /// Whether the follower knows [`COMMIT_NEXT`].
     can_commit: bool,
-    held: Option<UnsentRequest>,
+    delayed: Option<UnsentRequest>,
     /// Changes when a follower is about to wait for what is committed.
-    wanted: watch::Receiver<()>,
+    flushes: watch::Receiver<()>,
     /// The last entry for which a client may wait at the follower, or at a node that it feeds.
-    awaited: u64,
+    awaited_index: u64,
     /// Up to where the follower knows what is committed.
-    told: u64,
+    sent_commit: u64,
     /// The last entry that the follower was told to commit itself.
     delegated: Option<LogId>,
     /// Whether a majority had the entry that the follower acknowledged last, before it did.
@@ -77,14 +77,14 @@ impl Outbox {
         can_commit: bool,
     ) -> Self {
         Self {
-            wanted: links.commits_wanted(),
+            flushes: links.commits_wanted(),
             links,
             state,
             follower,
             can_commit,
-            held: None,
-            awaited: 0,
-            told: 0,
+            delayed: None,
+            awaited_index: 0,
+            sent_commit: 0,
             delegated: None,
             is_spare: false,
             last_entries: None,
@@ -92,18 +92,18 @@ impl Outbox {
     }
 
     pub(super) const fn is_holding(&self) -> bool {
-        self.held.is_some()
+        self.delayed.is_some()
     }
 
     /// Tells whether what is held shall go as soon as it can.
     pub(super) fn is_due(&self) -> bool {
-        self.held.as_ref().is_some_and(|held| held.is_due)
+        self.delayed.as_ref().is_some_and(|unsent| unsent.is_due)
     }
 
     /// Waits until a node is about to wait for what is committed.
-    pub(super) async fn wanted(&mut self) {
+    pub(super) async fn flush_requested(&mut self) {
         // The sender lives as long as the links.
-        let _changed = self.wanted.changed().await;
+        let _changed = self.flushes.changed().await;
     }
 
     /// Takes the engine's next request. Gives what is to be sent now.
@@ -113,10 +113,10 @@ impl Outbox {
         if is_empty && is_known && request.prev_log_id == self.delegated {
             return None;
         }
-        let is_needless = is_empty || self.is_needless(&request);
-        let may_wait = is_needless && self.nobody_waits();
+        let can_delay = is_empty || self.can_delay(&request);
+        let may_wait = can_delay && self.has_no_waiters();
         // The later one says all that an earlier one without entries did.
-        let earlier = self.held.take().filter(|held| !held.request.entries.is_empty());
+        let earlier = self.delayed.take().filter(|unsent| !unsent.request.entries.is_empty());
         if earlier.is_none() && !may_wait {
             return Some(request);
         }
@@ -124,78 +124,80 @@ impl Outbox {
         if let Some(mut earlier) = earlier {
             let follows = earlier.request.vote == request.vote
                 && end_of(&earlier.request) == request.prev_log_id;
-            if !follows || bytes > HELD_BYTES_MAX {
-                self.held = Some(UnsentRequest { request, bytes, is_due: true });
+            if !follows || bytes > BATCH_BYTES_MAX {
+                self.delayed = Some(UnsentRequest { request, bytes, is_due: true });
                 return Some(earlier.request);
             }
             earlier.request.entries.append(&mut request.entries);
             request = Request { leader_commit: request.leader_commit, ..earlier.request };
             bytes = bytes.saturating_add(earlier.bytes);
         }
-        if !may_wait || bytes > HELD_BYTES_MAX {
+        if !may_wait || bytes > BATCH_BYTES_MAX {
             return Some(request);
         }
-        self.held = Some(UnsentRequest { request, bytes, is_due: false });
+        self.delayed = Some(UnsentRequest { request, bytes, is_due: false });
         None
     }
 
     /// Gives what is held.
-    pub(crate) fn release(&mut self) -> Option<Request> {
-        self.held.take().map(|held| held.request)
+    pub(crate) fn take_delayed(&mut self) -> Option<Request> {
+        self.delayed.take().map(|unsent| unsent.request)
     }
 
     /// Notes that a request is sent, and gives its frames.
     pub(crate) fn frames(&mut self, request: &Request) -> Vec<Bytes> {
-        self.wanted.mark_unchanged();
-        self.links.tell_committed(request);
-        self.told = self.told.max(request.leader_commit.map_or(0, |id| id.index()));
+        self.flushes.mark_unchanged();
+        self.links.record_sent_commit(request);
+        self.sent_commit = self.sent_commit.max(request.leader_commit.map_or(0, |id| id.index()));
         let frame = codec::encode(request);
         let Some(last) = request.entries.last().map(RaftEntry::log_id) else {
             return vec![frame];
         };
         if let Some(entry) = request.entries.iter().rfind(|entry| self.is_awaited(entry)) {
-            self.awaited = entry.index();
+            self.awaited_index = entry.index();
         }
         // Reads elsewhere wait for a delegated entry, so only those are delegated that the follower's own clients wait for.
         let is_own = |entry| self.origin(entry) == Some(self.follower);
         let is_urgent = request.entries.iter().any(is_own);
-        if is_urgent && last.index() > self.told && self.delegate(last) {
-            (self.told, self.delegated) = (last.index(), Some(last));
+        if is_urgent && last.index() > self.sent_commit && self.delegate(last) {
+            (self.sent_commit, self.delegated) = (last.index(), Some(last));
             return vec![COMMIT_NEXT, frame];
         }
         vec![frame]
     }
 
     /// Notes that the follower has all up to an entry.
-    pub(crate) fn acknowledged(&mut self, id: LogId) {
+    pub(crate) fn record_ack(&mut self, id: LogId) {
         let votes = |node| self.state.votes(node);
-        if let Some(earlier) = self.links.acks.note(self.follower, id, votes) {
+        if let Some(earlier) = self.links.acks.record(self.follower, id, votes) {
             self.is_spare = self.voters().is_some_and(|voters| earlier >= voters / 2);
         }
     }
 
     /// How many nodes vote, if the follower is one of them and no change is under way.
     fn voters(&self) -> Option<usize> {
-        self.state.steady_voters(self.follower, || self.links.log().members_changed())
+        self.state.stable_voter_count(self.follower, || self.links.log().membership_index())
     }
 
     /// Lets the follower commit an entry as soon as it has it, if the entry is on a majority then. On a disk it might not be here yet.
     fn delegate(&self, id: LogId) -> bool {
-        let is_pair = self.voters().is_some_and(|voters| voters <= 3);
-        let is_here = !self.links.log().is_durable() && self.state.votes(id.leader_id.node_id);
-        self.can_commit && is_pair && is_here && self.links.acks.delegate(id)
+        let two_are_quorum = self.voters().is_some_and(|voters| voters <= 3);
+        let leader_counts =
+            !self.links.log().is_durable() && self.state.votes(id.leader_id.node_id);
+        self.can_commit && two_are_quorum && leader_counts && self.links.acks.delegate(id)
     }
 
     /// Tells whether more entries are likely to follow these soon, and the others commit them without this follower.
-    fn is_needless(&mut self, request: &Request) -> bool {
+    fn can_delay(&mut self, request: &Request) -> bool {
         let now = Instant::now();
-        let is_quick = self.last_entries.replace(now).is_some_and(|last| now - last <= HELD_MAX);
+        let is_burst = self.last_entries.replace(now).is_some_and(|last| now - last <= BATCH_DELAY);
         // The follower that asked for an entry is sent it at once.
         let leader = request.vote.leader_id.node_id;
-        let is_of_other = |entry| self.origin(entry).is_some_and(|node| node != leader);
-        let is_spare =
-            || self.is_spare || self.voters() == Some(3) && request.entries.iter().all(is_of_other);
-        is_quick && is_spare() && !request.entries.iter().any(|entry| self.is_awaited(entry))
+        let is_forwarded = |entry| self.origin(entry).is_some_and(|node| node != leader);
+        let is_spare = || {
+            self.is_spare || self.voters() == Some(3) && request.entries.iter().all(is_forwarded)
+        };
+        is_burst && is_spare() && !request.entries.iter().any(|entry| self.is_awaited(entry))
     }
 
     /// The node whose clients have asked for an entry.
@@ -213,9 +215,9 @@ impl Outbox {
     }
 
     /// Tells whether no client waits at the follower for what it was sent so far.
-    fn nobody_waits(&self) -> bool {
-        self.awaited <= self.told
-            && !self.wanted.has_changed().unwrap_or(true)
+    fn has_no_waiters(&self) -> bool {
+        self.awaited_index <= self.sent_commit
+            && !self.flushes.has_changed().unwrap_or(true)
             && self.state.with(|keyspace| keyspace.waiting() == 0)
     }
 }

@@ -11,17 +11,17 @@ use parking_lot::Mutex;
 use crate::ids::NodeId;
 
 /// How often round trips are sampled.
-pub(crate) const SAMPLE: Duration = Duration::from_millis(500);
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// How many samples must all be longer before a round trip counts as longer.
-const WINDOW: usize = 20;
+const WINDOW_LEN: usize = 20;
 /// For how many samples a node without a link is remembered.
-const KEPT: u32 = 120;
+const MISSED_MAX: u32 = 120;
 /// Nodes with a longer round trip are in different regions.
-pub(crate) const REGION: Duration = Duration::from_millis(25);
+pub(crate) const REGION_RTT_MAX: Duration = Duration::from_millis(25);
 
 /// What a node tells about itself. Release 0.2.0 tells none of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Traits {
+pub(crate) struct NodeTraits {
     pub(crate) is_durable: bool,
     pub(crate) may_vote: bool,
     /// Names the boot of its machine.
@@ -42,27 +42,31 @@ struct PeerPath {
 }
 
 /// Keeps `known` unless `measured` differs by more than a quarter, and by more than 3 ms.
-pub(crate) fn settled(known: Duration, measured: Duration) -> Duration {
-    let is_other = known.abs_diff(measured) > (known / 4).max(Duration::from_millis(3));
-    if is_other { measured } else { known }
+pub(crate) fn with_hysteresis(known: Duration, measured: Duration) -> Duration {
+    let has_changed = known.abs_diff(measured) > (known / 4).max(Duration::from_millis(3));
+    if has_changed { measured } else { known }
 }
 
 /// The other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
-    traits: Mutex<BTreeMap<NodeId, Traits>>,
-    ways: Mutex<BTreeMap<NodeId, PeerPath>>,
+    traits: Mutex<BTreeMap<NodeId, NodeTraits>>,
+    paths: Mutex<BTreeMap<NodeId, PeerPath>>,
 }
 
 impl Peers {
     /// Takes what gossip has now. It forgets the dead, so those that are still `needed` stay.
-    pub(crate) fn learn(&self, told: BTreeMap<NodeId, Traits>, needed: impl Fn(NodeId) -> bool) {
+    pub(crate) fn update_traits(
+        &self,
+        gossiped: BTreeMap<NodeId, NodeTraits>,
+        needed: impl Fn(NodeId) -> bool,
+    ) {
         let mut traits = self.traits.lock();
         traits.retain(|node, _| needed(*node));
-        traits.extend(told);
+        traits.extend(gossiped);
     }
 
-    pub(crate) fn traits(&self, node: NodeId) -> Option<Traits> {
+    pub(crate) fn traits(&self, node: NodeId) -> Option<NodeTraits> {
         self.traits.lock().get(&node).copied()
     }
 
@@ -72,10 +76,10 @@ impl Peers {
 
     /// Takes one sample of each link: its shortest round trip ever, and its smoothed one.
     pub(crate) fn sample(&self, links: Vec<(NodeId, Duration, Duration)>) {
-        let mut ways = self.ways.lock();
-        ways.retain(|_, way| {
-            way.missed = way.missed.saturating_add(1);
-            way.missed < KEPT
+        let mut paths = self.paths.lock();
+        paths.retain(|_, path| {
+            path.missed = path.missed.saturating_add(1);
+            path.missed < MISSED_MAX
         });
         for (node, shortest, smoothed) in links {
             let fresh = PeerPath {
@@ -84,47 +88,55 @@ impl Peers {
                 distance: Duration::ZERO,
                 missed: 0,
             };
-            let way = ways.entry(node).or_insert(fresh);
-            way.missed = 0;
-            if way.samples.len() == WINDOW {
-                way.samples.pop_front();
+            let path = paths.entry(node).or_insert(fresh);
+            path.missed = 0;
+            if path.samples.len() == WINDOW_LEN {
+                path.samples.pop_front();
             }
-            way.samples.push_back(smoothed);
-            let measured = match way.samples.len() {
+            path.samples.push_back(smoothed);
+            let measured = match path.samples.len() {
                 // The first packets of a link wait for its handshake.
                 0 | 1 => continue,
-                WINDOW => way.samples.iter().copied().min().unwrap_or(shortest),
+                WINDOW_LEN => path.samples.iter().copied().min().unwrap_or(shortest),
                 _ => shortest,
             };
-            way.round_trip = settled(way.round_trip, measured);
-            way.distance = settled(way.distance, shortest);
+            path.round_trip = with_hysteresis(path.round_trip, measured);
+            path.distance = with_hysteresis(path.distance, shortest);
         }
     }
 
     /// The round trip to a node; zero while it is not known.
     pub(crate) fn round_trip(&self, node: NodeId) -> Duration {
-        self.ways.lock().get(&node).map_or(Duration::ZERO, |way| way.round_trip)
+        self.paths.lock().get(&node).map_or(Duration::ZERO, |path| path.round_trip)
     }
 
     /// The same without any load.
     pub(crate) fn distance(&self, node: NodeId) -> Duration {
-        self.ways.lock().get(&node).map_or(Duration::ZERO, |way| way.distance)
+        self.paths.lock().get(&node).map_or(Duration::ZERO, |path| path.distance)
     }
 
     /// The longest round trip to any node, also over a link that is too young for [`Self::round_trip`].
     pub(crate) fn farthest(&self) -> Duration {
-        let ways = self.ways.lock();
-        ways.values().filter_map(|way| way.samples.iter().min()).max().copied().unwrap_or_default()
+        let paths = self.paths.lock();
+        paths
+            .values()
+            .filter_map(|path| path.samples.iter().min())
+            .max()
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Tells whether a node is known to be in another region.
     pub(crate) fn is_far(&self, node: NodeId) -> bool {
-        self.distance(node) > REGION
+        self.distance(node) > REGION_RTT_MAX
     }
 
     /// Tells whether a node is known to be in this region.
     pub(crate) fn is_close(&self, node: NodeId) -> bool {
-        self.ways.lock().get(&node).is_some_and(|it| it.samples.len() > 1 && it.distance <= REGION)
+        self.paths
+            .lock()
+            .get(&node)
+            .is_some_and(|it| it.samples.len() > 1 && it.distance <= REGION_RTT_MAX)
     }
 }
 
@@ -141,12 +153,12 @@ mod tests {
             peers.round_trip(node)
         };
         assert_eq!(sample(2, 300), millis(10));
-        assert_eq!(sample(WINDOW, 12), millis(10));
-        assert_eq!(sample(WINDOW - 1, 80), millis(10));
+        assert_eq!(sample(WINDOW_LEN, 12), millis(10));
+        assert_eq!(sample(WINDOW_LEN - 1, 80), millis(10));
         assert_eq!(sample(1, 80), millis(80));
         assert!(peers.is_close(node), "a slow machine is not in another region");
         assert_eq!(sample(1, 10), millis(10));
-        (0..KEPT).for_each(|_| peers.sample(Vec::new()));
+        (0..MISSED_MAX).for_each(|_| peers.sample(Vec::new()));
         assert!(!peers.is_close(node));
     }
 }

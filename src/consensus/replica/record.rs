@@ -111,20 +111,20 @@ impl Record {
 
     /// Orders two copies. The greater one is the one to continue with.
     pub(crate) fn compare(&self, other: &Self) -> Ordering {
-        let (own, theirs) = (self.formation(), other.formation());
+        let (ours, theirs) = (self.formation(), other.formation());
         let by_index = self.position.index.cmp(&other.position.index);
-        if own.branch() == theirs.branch() {
+        if ours.branch() == theirs.branch() {
             // As in Raft, a later term beats a longer log.
             let leaders = self.position.leader.zip(other.position.leader);
-            let by_term = leaders.map(|(one, two)| (own.draw, one).cmp(&(theirs.draw, two)));
-            return own.epoch.cmp(&theirs.epoch).then(by_term.unwrap_or(by_index)).then(by_index);
+            let by_term = leaders.map(|(one, two)| (ours.draw, one).cmp(&(theirs.draw, two)));
+            return ours.epoch.cmp(&theirs.epoch).then(by_term.unwrap_or(by_index)).then(by_index);
         }
         let (higher, lower, by_rank) = match self.history.outranks(&other.history) {
             true => (&self.history, &other.history, Ordering::Greater),
             false => (&other.history, &self.history, Ordering::Less),
         };
         // Indexes keep growing across forks and restarts, so a continuation has the higher one.
-        let may_continue = own.lineage == theirs.lineage
+        let may_continue = ours.lineage == theirs.lineage
             || lower.origin == Origin::Unknown && !higher.replaces(lower)
             || !higher.formation.is_some() && !lower.is_provisional();
         if may_continue { by_index.then(by_rank) } else { by_rank }

@@ -15,16 +15,16 @@ use crate::keyspace::{Keyspace, Limits};
 #[async_trait]
 pub(crate) trait Recorder: fmt::Debug + Send + Sync {
     /// Records an applied entry. The state is locked meanwhile.
-    fn applied(&self, index: u64, entry: &Entry);
+    fn record_entry(&self, index: u64, entry: &Entry);
 
     /// Notes that a snapshot has replaced the state. The state is locked meanwhile.
-    fn replaced(&self, index: u64);
+    fn record_snapshot(&self, index: u64);
 
     /// Records the position, after the leader, the members or the incarnation may have changed.
-    fn moved(&self, position: Position);
+    fn record_position(&self, position: Position);
 
     /// Records this node's open promises.
-    fn promised(&self, promises: &[Record]);
+    fn record_promises(&self, promises: &[Record]);
 
     /// Returns the records of the machine's other processes. Their indexes are lower bounds.
     fn records(&self) -> Vec<Record>;

@@ -19,24 +19,24 @@ impl Store {
         let Some((meta, file)) = self.snapshots.newest() else {
             return Ok((0, Keyspace::at_start_of_log(limits)));
         };
-        let strange = |_| {
+        let damaged = |_| {
             let what = "a snapshot that this version does not know";
             Error::Damaged { place: "the snapshot".to_owned(), offset: 0, what }
         };
         let mut restore = Restore::new(limits);
         // The first piece is the head.
         for chunk in file.contents().skip(1) {
-            restore.feed(&chunk?).map_err(strange)?;
+            restore.feed(&chunk?).map_err(damaged)?;
         }
         let next = meta.last_log_id.map_or(0, |id| id.index.saturating_add(1));
-        Ok((next, restore.finish().map_err(strange)?))
+        Ok((next, restore.finish().map_err(damaged)?))
     }
 
     /// The entries of the log from `first` on that are for the state, each with its index. The last ones may not be committed.
     #[must_use]
     pub fn entries(&self, first: u64) -> Vec<(u64, Entry)> {
-        let piece = self.log.read(first, u64::MAX, usize::MAX);
-        piece.map_or_else(Vec::new, |piece| piece.entries.iter().filter_map(payload).collect())
+        let slice = self.log.read(first, u64::MAX, usize::MAX);
+        slice.map_or_else(Vec::new, |slice| slice.entries.iter().filter_map(payload).collect())
     }
 }
 

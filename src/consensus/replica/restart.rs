@@ -19,10 +19,10 @@ pub(crate) const PROMISE_MAX: Duration = Duration::from_millis(400);
 /// A follower holds to a leader for a while after its last word, and the leader's lease counts on that. A new engine has forgotten
 /// that word. Without this, the node could help to elect another leader while the old one still answers reads.
 #[derive(Debug)]
-pub(crate) struct VoteGate(Mutex<Times>);
+pub(crate) struct VoteGate(Mutex<Deadlines>);
 
 #[derive(Clone, Copy, Debug)]
-struct Times {
+struct Deadlines {
     closed_until: Instant,
     promised_until: Instant,
 }
@@ -31,7 +31,7 @@ impl VoteGate {
     /// Closed for as long as the process before this one may have promised.
     pub(crate) fn new(promised: Duration) -> Self {
         let until = Instant::now() + promised;
-        Self(Mutex::new(Times { closed_until: until, promised_until: until }))
+        Self(Mutex::new(Deadlines { closed_until: until, promised_until: until }))
     }
 
     /// Tells whether this node may vote.
@@ -41,19 +41,19 @@ impl VoteGate {
 
     /// Notes that a promise is about to be given.
     pub(crate) fn promise(&self) {
-        let mut times = self.0.lock();
-        times.promised_until = times.promised_until.max(Instant::now() + PROMISE_MAX);
+        let mut deadlines = self.0.lock();
+        deadlines.promised_until = deadlines.promised_until.max(Instant::now() + PROMISE_MAX);
     }
 
     /// Closes until all promises are over, and gives that time. To be called when the engine has stopped.
     pub(crate) fn close(&self) -> Instant {
-        let mut times = self.0.lock();
-        times.closed_until = times.promised_until;
-        times.closed_until
+        let mut deadlines = self.0.lock();
+        deadlines.closed_until = deadlines.promised_until;
+        deadlines.closed_until
     }
 
     /// Keeps a new engine from standing for election while the gate is closed.
-    pub(crate) fn hold(&self, raft: Raft) {
+    pub(crate) fn delay_elections(&self, raft: Raft) {
         if self.is_open() {
             return;
         }

@@ -22,11 +22,11 @@ use crate::command::cluster::Capacity;
 use crate::command::settings::{Setting, Settings};
 use crate::consensus::config::Timing;
 use crate::time::beat;
-use crate::transport::Terms;
+use crate::transport::Capabilities;
 
 /// What this node's program and configuration say.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Own {
+pub(crate) struct LocalSettings {
     pub(crate) configured: Settings,
     pub(crate) capacity: Capacity,
     /// Its memory. The leader makes `state_max` of it, as it knows who shares a machine.
@@ -36,13 +36,13 @@ pub(crate) struct Own {
     /// The highest level that its operator allows.
     pub(crate) allowed: Level,
     /// How long all members must support a level before the cluster rises to it by itself.
-    pub(crate) wait: Duration,
-    pub(crate) conduct: Conduct,
+    pub(crate) level_wait: Duration,
+    pub(crate) policy: FleetPolicy,
 }
 
 /// What this node may do in a fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Conduct {
+pub(crate) struct FleetPolicy {
     pub(crate) may_vote: bool,
     /// Whether it is of a fleet that was given no count of nodes.
     pub(crate) is_fleet: bool,
@@ -52,7 +52,7 @@ pub(crate) struct Conduct {
     pub(crate) continue_after: Option<Duration>,
 }
 
-impl Default for Conduct {
+impl Default for FleetPolicy {
     fn default() -> Self {
         Self { may_vote: true, is_fleet: false, grows_to_five: false, continue_after: None }
     }
@@ -60,13 +60,13 @@ impl Default for Conduct {
 
 /// The settings of a cluster as one node passes them to another, or keeps them on its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Followed {
+pub(crate) struct AdoptedSettings {
     /// Those that the cluster began with.
     pub(crate) first: Settings,
     pub(crate) in_effect: Settings,
 }
 
-impl Followed {
+impl AdoptedSettings {
     pub(crate) const fn new(settings: Settings) -> Self {
         Self { first: settings, in_effect: settings }
     }
@@ -77,27 +77,32 @@ impl Followed {
     }
 }
 
-impl Own {
+impl LocalSettings {
     /// The terms of this node's links.
-    pub(crate) fn terms(&self, level: Level, first: &Settings, is_settled: bool) -> Terms {
-        Terms {
+    pub(crate) fn capabilities(
+        &self,
+        level: Level,
+        first: &Settings,
+        is_settled: bool,
+    ) -> Capabilities {
+        Capabilities {
             release: self.release().to_owned(),
             supported: self.supported.number(),
             level: level.number(),
-            settings: as_compared(first),
+            settings: handshake_settings(first),
             is_settled,
         }
     }
 
     /// The version of this program, or that of the release which a test lets it play.
     pub(crate) fn release(&self) -> &'static str {
-        let played = self.supported.release().filter(|_| self.supported < Level::NEWEST);
-        played.unwrap_or(env!("CARGO_PKG_VERSION"))
+        let emulated = self.supported.release().filter(|_| self.supported < Level::NEWEST);
+        emulated.unwrap_or(env!("CARGO_PKG_VERSION"))
     }
 }
 
 /// The settings as release 0.2.0 compares them in a hello. It refuses any other key or text.
-pub(crate) fn as_compared(settings: &Settings) -> Vec<(String, String)> {
+pub(crate) fn handshake_settings(settings: &Settings) -> Vec<(String, String)> {
     let is_size = |setting| matches!(setting, Setting::KeyMax | Setting::ValueMax);
     let text = |it| if is_size(it) { settings.get(it).to_string() } else { settings.show(it) };
     let known = Setting::all().filter(|setting| *setting <= Setting::ValueMax);
@@ -107,7 +112,7 @@ pub(crate) fn as_compared(settings: &Settings) -> Vec<(String, String)> {
 /// Ticks at a period that follows the times in effect.
 #[derive(Debug)]
 pub(crate) struct Ticker {
-    settings: watch::Receiver<Followed>,
+    settings: watch::Receiver<AdoptedSettings>,
     round_trip: watch::Receiver<Duration>,
     period: fn(&Timing) -> Duration,
     ticks: Interval,
@@ -115,12 +120,12 @@ pub(crate) struct Ticker {
 
 impl Ticker {
     pub(crate) fn new(
-        mut settings: watch::Receiver<Followed>,
+        mut settings: watch::Receiver<AdoptedSettings>,
         mut round_trip: watch::Receiver<Duration>,
         period: fn(&Timing) -> Duration,
     ) -> Self {
-        let timing = Timing::of(&settings.borrow_and_update().in_effect);
-        let ticks = beat::every(period(&timing.over(*round_trip.borrow_and_update())));
+        let timing = Timing::from_settings(&settings.borrow_and_update().in_effect);
+        let ticks = beat::every(period(&timing.for_round_trip(*round_trip.borrow_and_update())));
         Self { settings, round_trip, period, ticks }
     }
 

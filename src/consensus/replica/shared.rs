@@ -18,15 +18,15 @@ use rand::rngs::StdRng;
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 
 use super::engine::{Engines, Raft};
-use super::lease::{Begun, Lease};
+use super::lease::{Lease, LeaseStamp};
 use super::links::Links;
 use super::log::LogStore;
 use super::raft::{LogId, StoredMembership};
 use super::restart::VoteGate;
-use super::settings::{Followed, Own, Ticker};
+use super::settings::{AdoptedSettings, LocalSettings, Ticker};
 use super::snapshots::Snapshots;
 use super::state::State;
-use super::unreadable::Unreadable;
+use super::unreadable::DecodeFailure;
 use super::yield_promise::YieldPromise;
 use crate::command::settings::Settings;
 use crate::consensus::config::{Config, Timing, Voting};
@@ -36,7 +36,7 @@ use crate::time::Clock;
 /// One replica.
 pub(crate) struct Replica {
     pub(crate) config: Config,
-    pub(crate) own: Own,
+    pub(crate) local: LocalSettings,
     pub(crate) node: NodeId,
     pub(crate) placement: Placement,
     pub(crate) clock: Clock,
@@ -49,9 +49,9 @@ pub(crate) struct Replica {
     pub(crate) yield_promise: YieldPromise,
     pub(crate) lease: Lease,
     pub(crate) gate: VoteGate,
-    pub(crate) unreadable: Unreadable,
+    pub(crate) decode_failure: DecodeFailure,
     /// See [`Self::stay_in`] and [`Self::lock_if_empty`].
-    pub(crate) feeding: tokio::sync::RwLock<()>,
+    pub(crate) formation_lock: tokio::sync::RwLock<()>,
     pub(crate) rng: Mutex<StdRng>,
 }
 
@@ -63,7 +63,7 @@ impl Replica {
 
     /// The shared settings in effect here.
     pub(crate) fn settings(&self) -> Settings {
-        self.state.followed.borrow().in_effect
+        self.state.settings.borrow().in_effect
     }
 
     pub(crate) fn timing(&self) -> Timing {
@@ -71,40 +71,40 @@ impl Replica {
     }
 
     pub(crate) fn voting(&self) -> Voting {
-        Voting::of(&self.settings())
+        Voting::from_settings(&self.settings())
     }
 
     /// Ticks at a period that follows the times in effect.
     pub(crate) fn ticker(&self, period: fn(&Timing) -> Duration) -> Ticker {
-        Ticker::new(self.state.followed.subscribe(), self.state.round_trip.subscribe(), period)
+        Ticker::new(self.state.settings.subscribe(), self.state.round_trip.subscribe(), period)
     }
 
     /// Goes into an incarnation with these settings. The settings of a node that has a log stay.
-    pub(crate) fn enter(&self, formation: FormationId, settings: Followed) {
+    pub(crate) fn enter(&self, formation: FormationId, settings: AdoptedSettings) {
         self.enter_from(formation, settings, 0);
     }
 
     /// The same. A node that waits for a snapshot takes none of this incarnation that stands before
     /// `index`.
-    pub(crate) fn enter_from(&self, formation: FormationId, settings: Followed, index: u64) {
-        if !self.is_formed() {
-            self.state.inherit(settings);
+    pub(crate) fn enter_from(&self, formation: FormationId, settings: AdoptedSettings, index: u64) {
+        if !self.has_entries() {
+            self.state.adopt_settings(settings);
         }
         if self.state.awaited_snapshot().is_some() && !self.links.is_formation(formation) {
             self.state.await_snapshot(index);
         }
-        self.log.set_settings(*self.state.followed.borrow());
+        self.log.set_settings(*self.state.settings.borrow());
         self.links.set_formation(formation);
-        self.tell_terms();
+        self.publish_settings();
     }
 
     /// Tells the transport and the disk what this node follows now.
-    pub(crate) fn tell_terms(&self) {
+    pub(crate) fn publish_settings(&self) {
         // Held to the end, so that older settings cannot overtake newer ones.
-        let followed = self.state.followed.borrow();
+        let followed = self.state.settings.borrow();
         let is_settled = self.links.formation().is_some();
         self.log.set_settings(*followed);
-        self.links.transport.set_terms(self.own.terms(
+        self.links.transport.set_capabilities(self.local.capabilities(
             self.state.level(),
             &followed.first,
             is_settled,
@@ -112,18 +112,18 @@ impl Replica {
     }
 
     /// What a lease on reads is judged by, as it is now.
-    pub(crate) fn stand(&self) -> Begun {
-        Begun { at: self.clock.elapsed(), footing: self.log.footing() }
+    pub(crate) fn lease_stamp(&self) -> LeaseStamp {
+        LeaseStamp { at: self.clock.elapsed(), version: self.log.lease_version() }
     }
 
     /// Has another voter lead; tells whether the engine runs. This node answers no more reads on a lease.
-    pub(crate) async fn transfer_to(&self, heir: NodeId) -> bool {
+    pub(crate) async fn transfer_to(&self, successor: NodeId) -> bool {
         self.lease.renounce(self.log.vote());
-        self.raft().trigger().transfer_leader(heir).await.is_ok()
+        self.raft().trigger().transfer_leader(successor).await.is_ok()
     }
 
     /// A random number.
-    pub(crate) fn draw(&self) -> u64 {
+    pub(crate) fn random_u64(&self) -> u64 {
         self.rng.lock().next_u64()
     }
 
@@ -133,7 +133,7 @@ impl Replica {
 
     /// Tells whether an entry of the newest leader that this node knows of is applied here, and with it all that was
     /// committed under those before.
-    pub(crate) fn has_applied_own(&self) -> bool {
+    pub(crate) fn has_applied_term(&self) -> bool {
         let vote = self.raft().server_metrics().borrow_watched().vote;
         let (applied, _) = self.state.position();
         applied.is_some_and(|last| *last.committed_leader_id() == vote.leader_id)
@@ -164,32 +164,35 @@ impl Replica {
     }
 
     /// Tells whether anything of an incarnation has reached this node's log.
-    pub(crate) fn is_formed(&self) -> bool {
+    pub(crate) fn has_entries(&self) -> bool {
         self.log.size().0 > 0 || self.state.applied_index() > 0
     }
 
     /// Keeps an empty node in an incarnation while a stream or a bootstrap feeds its engine. Gives `None` if the node has left that incarnation.
-    pub(crate) async fn stay_in(&self, formation: FormationId) -> Option<RwLockReadGuard<'_, ()>> {
-        Some(self.feeding.read().await).filter(|_| self.links.is_formation(formation))
+    pub(crate) async fn pin_formation(
+        &self,
+        formation: FormationId,
+    ) -> Option<RwLockReadGuard<'_, ()>> {
+        Some(self.formation_lock.read().await).filter(|_| self.links.is_formation(formation))
     }
 
     /// Allows a change of incarnation without a new engine: this node has no entries, and nothing feeds it.
     /// An empty log alone proves too little, because the engine may still be writing a snapshot or a vote.
     pub(crate) fn lock_if_empty(&self) -> Option<RwLockWriteGuard<'_, ()>> {
-        self.feeding.try_write().ok().filter(|_| !self.is_formed())
+        self.formation_lock.try_write().ok().filter(|_| !self.has_entries())
     }
 
     /// Tells, on the leader, whether a member has answered within `age`.
     pub(crate) fn is_alive(&self, node: NodeId, age: Duration) -> bool {
-        node == self.node || self.answered(node).is_some_and(|ago| ago <= age)
+        node == self.node || self.last_ack_age(node).is_some_and(|ago| ago <= age)
     }
 
     /// How long ago a member last answered this leader.
-    pub(crate) fn answered(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn last_ack_age(&self, node: NodeId) -> Option<Duration> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
-        let heard = metrics.heartbeat.as_ref()?.get(&node)?.as_ref()?;
-        Some(heard.elapsed())
+        let acked_at = metrics.heartbeat.as_ref()?.get(&node)?.as_ref()?;
+        Some(acked_at.elapsed())
     }
 
     /// How long ago, on the leader, a majority last answered.
@@ -205,7 +208,7 @@ impl Replica {
     }
 
     /// Tells whether the engine runs, or why it does not.
-    pub(crate) fn running(&self) -> Result<(), String> {
+    pub(crate) fn check_running(&self) -> Result<(), String> {
         self.raft().metrics().borrow_watched().running_state.clone().map_err(|e| e.to_string())
     }
 

@@ -19,36 +19,36 @@ use crate::storage::{Disk, Error, SnapshotFile, SnapshotWriter};
 #[derive(Clone, Debug)]
 pub(crate) enum SnapshotData {
     /// Taken here; shares its data with the state.
-    Taken(Arc<Snapshot>),
+    InMemory(Arc<Snapshot>),
     /// Taken once another node needs it: where no disk keeps it, the log only has to know where it
     /// would stand.
     Deferred,
     /// In a file here.
     Stored(SnapshotFile),
     /// Received and put together.
-    Received(Arc<Mutex<Option<Received>>>),
+    Received(Arc<Mutex<Option<ReceivedSnapshot>>>),
 }
 
 /// A snapshot that came from another node.
 #[derive(Debug)]
-pub(crate) struct Received {
+pub(crate) struct ReceivedSnapshot {
     pub(crate) keyspace: Keyspace,
     /// Its file, which holds all chunks already.
-    pub(crate) saving: Option<Saving>,
+    pub(crate) file: Option<PendingFile>,
 }
 
 #[derive(Debug)]
 struct OnDisk {
     disk: Arc<dyn Disk>,
     failure: OnceLock<Error>,
-    inner: Mutex<Numbered>,
+    inner: Mutex<SnapshotFiles>,
 }
 
 #[derive(Debug)]
-struct Numbered {
-    next: u64,
+struct SnapshotFiles {
+    next_number: u64,
     /// Snapshots that were begun under a lower number belong to a cluster that this node has left.
-    first: u64,
+    min_number: u64,
     newest: Option<(SnapshotMeta, SnapshotFile)>,
 }
 
@@ -60,15 +60,15 @@ pub(crate) struct Snapshots {
 }
 
 /// What a snapshot's file says about it, beside its chunks.
-type Head = (SnapshotMeta, FormationId);
+type Header = (SnapshotMeta, FormationId);
 
 /// A snapshot on its way to the disk.
 #[derive(Debug)]
-pub(crate) struct Saving {
-    to: Arc<OnDisk>,
+pub(crate) struct PendingFile {
+    store: Arc<OnDisk>,
     meta: SnapshotMeta,
     /// Whether it begins another incarnation, which takes the place of whatever was before.
-    begins: bool,
+    starts_formation: bool,
     number: u64,
     writer: SnapshotWriter,
 }
@@ -85,16 +85,18 @@ impl Snapshots {
         stored: Option<SnapshotFile>,
         log: LogStore,
     ) -> Result<(Self, FormationId), Error> {
-        let next = stored.as_ref().map_or(1, |stored| stored.number().saturating_add(1));
+        let next_number = stored.as_ref().map_or(1, |stored| stored.number().saturating_add(1));
         let mut formation = FormationId::NONE;
         let newest = stored.map(|stored| {
             let what = "a snapshot's head that this version does not know";
-            let strange = Error::Damaged { place: disk.place(""), offset: 0, what };
-            let (meta, its): Head = codec::decode(&stored.head()).map_err(|_| strange)?;
-            formation = its;
+            let damaged = Error::Damaged { place: disk.place(""), offset: 0, what };
+            let (meta, stored_formation): Header =
+                codec::decode(&stored.head()).map_err(|_| damaged)?;
+            formation = stored_formation;
             Ok((meta, stored))
         });
-        let inner = Mutex::new(Numbered { next, first: 0, newest: newest.transpose()? });
+        let inner =
+            Mutex::new(SnapshotFiles { next_number, min_number: 0, newest: newest.transpose()? });
         let on_disk = Some(Arc::new(OnDisk { disk, failure: OnceLock::new(), inner }));
         Ok((Self { on_disk, log }, formation))
     }
@@ -131,12 +133,12 @@ impl Snapshots {
     pub(crate) fn forget(&self) {
         if let Some(on_disk) = &self.on_disk {
             let mut inner = on_disk.inner.lock();
-            (inner.first, inner.newest) = (inner.next, None);
+            (inner.min_number, inner.newest) = (inner.next_number, None);
         }
     }
 
     /// Begins to store a snapshot; nothing where there is no disk.
-    pub(crate) fn begin(&self, meta: &SnapshotMeta) -> Result<Option<Saving>, Error> {
+    pub(crate) fn begin(&self, meta: &SnapshotMeta) -> Result<Option<PendingFile>, Error> {
         self.begin_in(meta, self.formation())
     }
 
@@ -144,15 +146,21 @@ impl Snapshots {
         &self,
         meta: &SnapshotMeta,
         formation: FormationId,
-    ) -> Result<Option<Saving>, Error> {
-        let Some(to) = &self.on_disk else {
+    ) -> Result<Option<PendingFile>, Error> {
+        let Some(store) = &self.on_disk else {
             return Ok(None);
         };
-        let head: Head = (meta.clone(), formation);
-        let (disk, number) = (Arc::clone(&to.disk), to.take_number());
+        let head: Header = (meta.clone(), formation);
+        let (disk, number) = (Arc::clone(&store.disk), store.take_number());
         let writer = SnapshotWriter::create(disk, number, codec::encode(&head))?;
-        let begins = formation != self.formation();
-        Ok(Some(Saving { to: Arc::clone(to), meta: meta.clone(), begins, number, writer }))
+        let starts_formation = formation != self.formation();
+        Ok(Some(PendingFile {
+            store: Arc::clone(store),
+            meta: meta.clone(),
+            starts_formation,
+            number,
+            writer,
+        }))
     }
 
     /// Stores a snapshot of this node's state in `formation`, if there is a disk, away from all who are in a hurry.
@@ -160,52 +168,53 @@ impl Snapshots {
         &self,
         meta: SnapshotMeta,
         formation: FormationId,
-        taken: Arc<Snapshot>,
+        snapshot: Arc<Snapshot>,
     ) -> Result<(), Error> {
-        let Some(saving) = self.begin_in(&meta, formation)? else {
+        let Some(file) = self.begin_in(&meta, formation)? else {
             return Ok(());
         };
-        saving.run(move |saving| taken.chunks().try_for_each(|chunk| saving.put(&chunk))).await
+        file.finish_with(move |file| snapshot.chunks().try_for_each(|chunk| file.put(&chunk))).await
     }
 }
 
 impl OnDisk {
     fn take_number(&self) -> u64 {
         let mut inner = self.inner.lock();
-        let number = inner.next;
-        inner.next = number.saturating_add(1);
+        let number = inner.next_number;
+        inner.next_number = number.saturating_add(1);
         number
     }
 }
 
-impl Saving {
+impl PendingFile {
     /// Writes the next chunk.
     pub(crate) fn put(&mut self, chunk: &[u8]) -> Result<(), Error> {
         self.writer.put(chunk)
     }
 
     /// Does `work`, then makes the snapshot durable, on a thread of its own if the disk takes its time.
-    pub(crate) async fn run(
+    pub(crate) async fn finish_with(
         mut self,
         work: impl FnOnce(&mut Self) -> Result<(), Error> + Send + 'static,
     ) -> Result<(), Error> {
-        let is_blocking = self.to.disk.is_blocking();
-        let whole = move || {
+        let is_blocking = self.store.disk.is_blocking();
+        let job = move || {
             work(&mut self)?;
             self.finish()
         };
         if !is_blocking {
-            return whole();
+            return job();
         }
-        tokio::task::spawn_blocking(whole).await.map_err(|_| Error::Ended)?
+        tokio::task::spawn_blocking(job).await.map_err(|_| Error::Ended)?
     }
 
     fn finish(self) -> Result<(), Error> {
-        let number = self.to.take_number();
-        let mut inner = self.to.inner.lock();
-        let reached = inner.newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
-        let is_behind = inner.newest.is_some() && reached > self.meta.last_log_id && !self.begins;
-        if is_behind || self.number < inner.first {
+        let number = self.store.take_number();
+        let mut inner = self.store.inner.lock();
+        let stored_id = inner.newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
+        let is_behind =
+            inner.newest.is_some() && stored_id > self.meta.last_log_id && !self.starts_formation;
+        if is_behind || self.number < inner.min_number {
             return Ok(());
         }
         // Under the lock, so that no other snapshot gets between its name and its number.
@@ -218,7 +227,7 @@ impl SnapshotData {
     /// The chunks of a snapshot that was taken here or stored; an error is the last one.
     pub(crate) fn chunks(&self) -> Box<dyn Iterator<Item = Result<Bytes, Error>> + Send + '_> {
         match self {
-            Self::Taken(taken) => Box::new(taken.chunks().map(Ok)),
+            Self::InMemory(snapshot) => Box::new(snapshot.chunks().map(Ok)),
             Self::Stored(stored) => {
                 // The first piece is the head.
                 Box::new(

@@ -14,23 +14,23 @@ use tokio::sync::watch;
 
 use super::background_drop::BackgroundDrop;
 use super::cluster_time::ClusterTime;
-use super::long::Long;
+use super::long_entry::LongEntry;
 use super::raft::{LogId, SnapshotMeta, StoredMembership};
 use super::record;
 use super::recorder::Recorder;
-use super::settings::Followed;
-use super::witness::{self, Deed, Look, Stand};
+use super::settings::AdoptedSettings;
+use super::witness::{self, Deed, Look, WitnessHook};
 use crate::command::settings::Setting;
 use crate::command::{Entry, Level, Request};
 use crate::consensus::config::Timing;
 use crate::consensus::session::notifications::Notifications;
-use crate::consensus::session::pending::Pending;
+use crate::consensus::session::pending::PendingWrites;
 use crate::consensus::session::readers::Readers;
 use crate::consensus::session::tracking::Trackers;
 use crate::ids::{NodeId, Placement, SessionId};
 use crate::keyspace::{
-    Answer, Changes, Event, Flags, Grown, Keyspace, Limits, Outcome, Published, Removed, Seen,
-    Snapshot, Tally, Users,
+    Answer, Changes, Event, Flags, Grown, KeyStats, Keyspace, Limits, LoggedMessage, Outcome,
+    Removed, Seen, Snapshot, Users,
 };
 use crate::time::{Timestamp, UnixOffset};
 
@@ -50,7 +50,7 @@ pub type SessionPeers = BTreeMap<SessionId, SessionPeer>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Vacancies {
     /// How many snapshots were installed. Each numbers its names anew.
-    pub(crate) state: u64,
+    pub(crate) generation: u64,
     pub(crate) last: u64,
 }
 
@@ -70,17 +70,17 @@ struct Position {
 
 /// What applying an entry did, before any client was told.
 #[derive(Debug)]
-struct Done {
+struct ApplyEffects {
     flags: Flags,
     outcome: Outcome,
     deed: Option<Deed>,
     removed: Removed,
     grown: Grown,
-    published: Vec<Published>,
+    published: Vec<LoggedMessage>,
     offset: Option<UnixOffset>,
     /// The number of the last vacant name, if the entry made one.
     vacated: Option<u64>,
-    tally: Tally,
+    tally: KeyStats,
     /// Whether the level, the shared settings or the users have changed.
     is_reconfigured: bool,
     /// The keys that it has changed, if a client may have cached them.
@@ -89,10 +89,10 @@ struct Done {
 
 /// The state behind an entry that no client has seen yet.
 #[derive(Debug)]
-pub(super) struct Forked {
+pub(super) struct ForkedState {
     keyspace: Keyspace,
     entry: Arc<Entry>,
-    done: Done,
+    effects: ApplyEffects,
 }
 
 /// The replicated state on this node.
@@ -101,12 +101,12 @@ pub(crate) struct State {
     /// The feature level of the keyspace.
     pub(crate) level: watch::Sender<Level>,
     /// The shared settings that this node follows; see `settings.rs`.
-    pub(crate) followed: watch::Sender<Followed>,
+    pub(crate) settings: watch::Sender<AdoptedSettings>,
     /// The round trip to the furthest voter, which the times in effect allow for.
     pub(crate) round_trip: watch::Sender<Duration>,
     /// While the keyspace is that of an incarnation which this node has left: the lowest index of a
     /// snapshot that may replace it.
-    stale: Mutex<Option<u64>>,
+    awaited_snapshot: Mutex<Option<u64>>,
     keyspace: RwLock<Keyspace>,
     position: Mutex<Position>,
     /// The index of the last entry applied.
@@ -114,40 +114,40 @@ pub(crate) struct State {
     sessions: watch::Sender<SessionPeers>,
     pub(crate) vacancies: watch::Sender<Vacancies>,
     pub(crate) users: watch::Sender<KnownUsers>,
-    pub(crate) pending: Pending,
+    pub(crate) pending: PendingWrites,
     pub(crate) notifications: Arc<Notifications>,
     pub(crate) readers: Readers,
     /// The hits and misses of this node's callers, and the keys that have expired here.
-    pub(crate) tally: Mutex<Tally>,
+    pub(crate) tally: Mutex<KeyStats>,
     pub(crate) trackers: Arc<Trackers>,
     /// How many keys were evicted by the entries that were applied here.
     pub(crate) evicted: AtomicU64,
     pub(crate) time: ClusterTime,
-    pub(crate) stand: Stand,
-    pub(crate) long: Long,
+    pub(crate) witness: WitnessHook,
+    pub(crate) long: LongEntry,
     pub(crate) recorder: OnceLock<Arc<dyn Recorder>>,
     background: BackgroundDrop,
     /// Seeds what the next read draws. It begins at another number on each node.
     next_rng_seed: AtomicU64,
 }
 
-const fn first_limits(followed: &Followed) -> Limits {
-    Limits { value_max: followed.first.get(Setting::ValueMax) }
+const fn initial_limits(settings: &AdoptedSettings) -> Limits {
+    Limits { value_max: settings.first.get(Setting::ValueMax) }
 }
 
 impl State {
     pub(crate) fn new(
-        followed: Followed,
-        pending: Pending,
-        stand: Stand,
+        settings: AdoptedSettings,
+        pending: PendingWrites,
+        witness: WitnessHook,
         time: ClusterTime,
     ) -> Self {
         Self {
             level: watch::Sender::new(Level::V0_2),
-            followed: watch::Sender::new(followed),
-            keyspace: RwLock::new(Keyspace::at_start_of_log(first_limits(&followed))),
+            settings: watch::Sender::new(settings),
+            keyspace: RwLock::new(Keyspace::at_start_of_log(initial_limits(&settings))),
             round_trip: watch::Sender::default(),
-            stale: Mutex::default(),
+            awaited_snapshot: Mutex::default(),
             position: Mutex::default(),
             applied: watch::Sender::new(0),
             sessions: watch::Sender::default(),
@@ -161,8 +161,8 @@ impl State {
             trackers: Arc::default(),
             evicted: AtomicU64::new(0),
             time,
-            stand,
-            long: Long::default(),
+            witness,
+            long: LongEntry::default(),
             recorder: OnceLock::new(),
             background: BackgroundDrop::default(),
         }
@@ -170,23 +170,24 @@ impl State {
 
     /// The limits for a state that has no settings of its own yet.
     pub(crate) fn limits(&self) -> Limits {
-        first_limits(&self.followed.borrow())
+        initial_limits(&self.settings.borrow())
     }
 
     /// The times in effect.
     pub(crate) fn timing(&self) -> Timing {
-        Timing::of(&self.followed.borrow().in_effect).over(*self.round_trip.borrow())
+        Timing::from_settings(&self.settings.borrow().in_effect)
+            .for_round_trip(*self.round_trip.borrow())
     }
 
     /// Gives the lowest index of the snapshot that this node waits for, while its keyspace is of an
     /// incarnation that it has left. It takes no entry and no message of Raft meanwhile.
     pub(crate) fn awaited_snapshot(&self) -> Option<u64> {
-        *self.stale.lock()
+        *self.awaited_snapshot.lock()
     }
 
     /// Waits for a snapshot that stands at `index` or later.
     pub(crate) fn await_snapshot(&self, index: u64) {
-        *self.stale.lock() = Some(index);
+        *self.awaited_snapshot.lock() = Some(index);
     }
 
     pub(crate) fn level(&self) -> Level {
@@ -194,107 +195,108 @@ impl State {
     }
 
     /// Takes the settings of the cluster that this node is about to be in.
-    pub(super) fn inherit(&self, followed: Followed) {
-        self.keyspace.write().set_first_limits(first_limits(&followed));
-        self.followed.send_if_modified(|own| std::mem::replace(own, followed) != followed);
+    pub(super) fn adopt_settings(&self, settings: AdoptedSettings) {
+        self.keyspace.write().set_first_limits(initial_limits(&settings));
+        self.settings.send_if_modified(|current| std::mem::replace(current, settings) != settings);
     }
 
-    fn follow_users(&self) {
+    fn publish_users(&self) {
         let users = self.with(|keyspace| Arc::clone(keyspace.users()));
-        self.users.send_if_modified(|own| {
-            !Arc::ptr_eq(&std::mem::replace(&mut own.users, Arc::clone(&users)), &users)
+        self.users.send_if_modified(|current| {
+            !Arc::ptr_eq(&std::mem::replace(&mut current.users, Arc::clone(&users)), &users)
         });
     }
 
     /// Follows the level and the settings of the keyspace. Without a session, the node may still apply settings of long ago.
-    fn follow_keyspace(&self) {
+    fn publish_config(&self) {
         let (level, shared) = self.with(|keyspace| (keyspace.level(), keyspace.shared()));
-        self.notifications.follow(self.with(Keyspace::notify_choice));
-        self.level.send_if_modified(|own| std::mem::replace(own, level) != level);
+        self.notifications.set_cluster_flags(self.with(Keyspace::notify_choice));
+        self.level.send_if_modified(|current| std::mem::replace(current, level) != level);
         if self.pending.session().is_some() {
-            self.followed.send_if_modified(|own| {
-                let now = shared.map_or(own.first, |shared| shared.in_effect);
-                std::mem::replace(&mut own.in_effect, now) != now
+            self.settings.send_if_modified(|current| {
+                let now = shared.map_or(current.first, |shared| shared.in_effect);
+                std::mem::replace(&mut current.in_effect, now) != now
             });
         }
     }
 
     /// Applies one entry of ours; gives what a witness is to be told, if there is one.
     pub(crate) fn apply(&self, id: LogId, entry: &Arc<Entry>) -> Option<Deed> {
-        self.time.hear(id.index(), entry.at);
+        self.time.observe(id.index(), entry.at);
         let mut keyspace = self.keyspace.write();
         // Under the lock: a client that begins to cache later reads what this entry has written.
-        keyspace.begin_committed(self.trackers.is_any());
-        let done = self.work(&mut keyspace, id, entry);
-        self.record(|recorder| recorder.applied(id.index(), entry));
+        keyspace.begin_committed(self.trackers.has_clients());
+        let effects = self.apply_to(&mut keyspace, id, entry);
+        self.record(|recorder| recorder.record_entry(id.index(), entry));
         drop(keyspace);
-        self.tell(id, done)
+        self.notify(id, effects)
     }
 
-    pub(crate) fn record(&self, tell: impl FnOnce(&dyn Recorder)) {
+    pub(crate) fn record(&self, record: impl FnOnce(&dyn Recorder)) {
         if let Some(recorder) = self.recorder.get() {
-            tell(&**recorder);
+            record(&**recorder);
         }
     }
 
     /// Replaces the keyspace and tells the recorder, in one step. Gives the keyspace before.
-    fn replace(&self, keyspace: Keyspace, tell: impl FnOnce(&dyn Recorder)) -> Keyspace {
+    fn replace(&self, keyspace: Keyspace, record: impl FnOnce(&dyn Recorder)) -> Keyspace {
         let mut locked = self.keyspace.write();
-        self.record(tell);
+        self.record(record);
         std::mem::replace(&mut *locked, keyspace)
     }
 
     /// Tells whether an entry takes so long that it is to be applied to a fork.
     pub(super) fn is_long(&self, id: LogId, entry: &Entry) -> bool {
-        self.long.is_aside(id, self.keyspace.read().effort(entry))
+        self.long.needs_fork(id, self.keyspace.read().effort(entry))
     }
 
     /// How much work requests are by this state.
-    pub(crate) fn efforts(&self, requests: &[Request]) -> usize {
+    pub(crate) fn effort_of(&self, requests: &[Request]) -> usize {
         let session = self.pending.session().unwrap_or_default();
         let keyspace = self.keyspace.read();
         keyspace.effort_of(session, requests)
     }
 
     /// Applies one entry of ours, while what was there before it is read.
-    pub(super) fn apply_to_fork(&self, id: LogId, entry: &Arc<Entry>) -> Forked {
-        self.time.hear(id.index(), entry.at);
+    pub(super) fn apply_to_fork(&self, id: LogId, entry: &Arc<Entry>) -> ForkedState {
+        self.time.observe(id.index(), entry.at);
         let mut keyspace = self.keyspace.read().fork();
         // A client may begin to cache the state before this entry while it is applied.
         keyspace.begin_committed(true);
-        let done = self.work(&mut keyspace, id, entry);
-        Forked { keyspace, entry: Arc::clone(entry), done }
+        let effects = self.apply_to(&mut keyspace, id, entry);
+        ForkedState { keyspace, entry: Arc::clone(entry), effects }
     }
 
     /// Puts the fork in the place of what was there before the entry.
-    pub(super) fn take_fork(&self, id: LogId, forked: Forked) -> Option<Deed> {
-        let Forked { keyspace, entry, done } = forked;
+    pub(super) fn install_fork(&self, id: LogId, forked: ForkedState) -> Option<Deed> {
+        let ForkedState { keyspace, entry, effects } = forked;
         // Entries are applied by one task: nothing has changed since the fork.
-        let mut before = self.replace(keyspace, |recorder| recorder.applied(id.index(), &entry));
+        let mut before =
+            self.replace(keyspace, |recorder| recorder.record_entry(id.index(), &entry));
         before.unshare();
         self.background.put(before);
-        self.tell(id, done)
+        self.notify(id, effects)
     }
 
-    fn work(&self, keyspace: &mut Keyspace, id: LogId, entry: &Arc<Entry>) -> Done {
+    fn apply_to(&self, keyspace: &mut Keyspace, id: LogId, entry: &Arc<Entry>) -> ApplyEffects {
         let flags = self.notifications.flags();
         keyspace.set_flags(flags);
-        let before = self.stand.is_taken().then(|| witness::before(keyspace, entry));
+        let before = self.witness.is_attached().then(|| witness::before(keyspace, entry));
         let configured = (keyspace.level(), keyspace.shared(), keyspace.notify_choice());
-        let vacant = keyspace.claims().vacated();
+        let vacant = keyspace.claims().last_vacancy();
         let users = Arc::clone(keyspace.users());
         let outcome = keyspace.apply(id.index(), entry);
-        let vacated = Some(keyspace.claims().vacated()).filter(|last| *last != vacant);
+        let vacated = Some(keyspace.claims().last_vacancy()).filter(|last| *last != vacant);
         let is_reconfigured = configured
             != (keyspace.level(), keyspace.shared(), keyspace.notify_choice())
             || !Arc::ptr_eq(&users, keyspace.users());
         let deed = before.map(|before| witness::deed(entry, &outcome, before, keyspace));
         let (removed, grown) = (keyspace.take_removed(), keyspace.take_grown());
         let (published, offset) = (keyspace.take_published(), keyspace.offset());
-        let tally = keyspace.take_tally();
+        let tally = keyspace.take_stats();
         let changes = keyspace.take_changes().map(|changes| (changes, Arc::clone(entry)));
         self.evicted.fetch_add(keyspace.take_evicted(), Ordering::Relaxed);
-        Done {
+        ApplyEffects {
             flags,
             outcome,
             deed,
@@ -310,33 +312,34 @@ impl State {
     }
 
     /// Tells all who wait for it what an entry did.
-    fn tell(&self, id: LogId, done: Done) -> Option<Deed> {
-        let Done { flags, mut outcome, deed, removed, grown, published, offset, .. } = done;
-        if done.is_reconfigured {
-            self.follow_users();
-            self.follow_keyspace();
+    fn notify(&self, id: LogId, effects: ApplyEffects) -> Option<Deed> {
+        let ApplyEffects { flags, mut outcome, deed, removed, grown, published, offset, .. } =
+            effects;
+        if effects.is_reconfigured {
+            self.publish_users();
+            self.publish_config();
         }
-        if done.tally != Tally::default() {
-            self.count(done.tally, &outcome.event);
+        if effects.tally != KeyStats::default() {
+            self.add_stats(effects.tally, &outcome.event);
         }
-        self.time.note_offset(offset);
+        self.time.set_offset(offset);
         self.readers.wake(&grown);
         // Before the replies, so that a writer hears of its own write together with its reply.
-        if let Some((changes, entry)) = &done.changes {
-            let own = self.pending.session();
+        if let Some((changes, entry)) = &effects.changes {
+            let current = self.pending.session();
             let is_own =
-                matches!(outcome.event, Event::Replied { session, .. } if own == Some(session));
-            self.trackers.tell(changes, if is_own { entry.requests() } else { &[] });
+                matches!(outcome.event, Event::Replied { session, .. } if current == Some(session));
+            self.trackers.invalidate(changes, if is_own { entry.requests() } else { &[] });
         }
         if removed.is_large() {
             self.background.put(removed);
         }
         if !published.is_empty() {
-            let own = self.pending.session();
+            let current = self.pending.session();
             let is_own =
-                matches!(outcome.event, Event::Replied { session, .. } if own == Some(session));
-            let noted = std::mem::take(&mut outcome.notifications);
-            self.notifications.put_with_messages(flags, noted, published, id.index(), is_own);
+                matches!(outcome.event, Event::Replied { session, .. } if current == Some(session));
+            let events = std::mem::take(&mut outcome.notifications);
+            self.notifications.put_with_messages(flags, events, published, id.index(), is_own);
         } else if !outcome.notifications.is_empty() {
             self.notifications.put(flags, std::mem::take(&mut outcome.notifications));
         }
@@ -347,17 +350,17 @@ impl State {
         if changes_sessions {
             self.publish_sessions();
         }
-        if let Some(last) = done.vacated {
+        if let Some(last) = effects.vacated {
             self.vacancies.send_modify(|vacancies| vacancies.last = last);
         }
         deed
     }
 
     /// Every node applies the reads in an entry; they count at the node that was asked.
-    fn count(&self, tally: Tally, event: &Event) {
-        let own = self.pending.session();
-        let is_own = matches!(event, Event::Replied { session, .. } if own == Some(*session));
-        *self.tally.lock() += if is_own { tally } else { Tally { hits: 0, misses: 0, ..tally } };
+    fn add_stats(&self, tally: KeyStats, event: &Event) {
+        let current = self.pending.session();
+        let is_own = matches!(event, Event::Replied { session, .. } if current == Some(*session));
+        *self.tally.lock() += if is_own { tally } else { KeyStats { hits: 0, misses: 0, ..tally } };
     }
 
     /// Gives the time for an entry of this node, which leads.
@@ -386,7 +389,7 @@ impl State {
         // Held to the end, so that an older position cannot overtake a newer one.
         let position = self.position.lock();
         if let Some(last) = position.applied {
-            recorder.moved(record::Position::new(
+            recorder.record_position(record::Position::new(
                 last,
                 position.membership.membership(),
                 &sessions,
@@ -395,12 +398,12 @@ impl State {
     }
 
     /// Lets the witness look at the state behind the entry that was applied last.
-    pub(crate) fn show(&self, last: LogId) {
-        let look = self.stand.look(last.index());
+    pub(crate) fn report_state(&self, last: LogId) {
+        let look = self.witness.look(last.index());
         if look != Look::Away {
             let limits = self.limits();
             let seen = || witness::state(last, look, limits, &self.keyspace.read());
-            self.stand.tell(seen);
+            self.witness.report(seen);
         }
     }
 
@@ -408,7 +411,7 @@ impl State {
     pub(crate) fn forget_position(&self) {
         *self.position.lock() = Position::default();
         self.pending.written.set(0);
-        self.long.forget();
+        self.long.reset();
         self.applied.send_replace(0);
     }
 
@@ -431,20 +434,20 @@ impl State {
 
     /// Replaces everything by what came as a snapshot.
     pub(crate) fn install(&self, meta: &SnapshotMeta, keyspace: Keyspace) {
-        self.time.note_offset(keyspace.offset());
+        self.time.set_offset(keyspace.offset());
         let index = meta.last_log_id.map_or(0, |id| id.index());
-        let before = self.replace(keyspace, |recorder| recorder.replaced(index));
-        self.follow_users();
-        self.trackers.tell_all();
-        self.notifications.lose();
+        let before = self.replace(keyspace, |recorder| recorder.record_snapshot(index));
+        self.publish_users();
+        self.trackers.invalidate_all();
+        self.notifications.mark_lost();
         self.notifications
             .lose_messages(self.with(Keyspace::message_count).since(before.message_count()));
         self.readers.wake(&Grown { is_any: true, ..Grown::default() });
         self.pending.settle_snapshot(index, &before, &self.keyspace.read());
         self.background.put(before);
         self.publish_sessions();
-        self.vacancies.send_modify(|vacancies| vacancies.state += 1);
-        self.stand.tell(|| {
+        self.vacancies.send_modify(|vacancies| vacancies.generation += 1);
+        self.witness.report(|| {
             let last = meta.last_log_id;
             witness::installed(last, &meta.last_membership, &self.keyspace.read())
         });
@@ -452,7 +455,7 @@ impl State {
         position.applied = meta.last_log_id;
         position.membership = meta.last_membership.clone();
         drop(position);
-        *self.stale.lock() = None;
+        *self.awaited_snapshot.lock() = None;
         self.applied.send_replace(index);
     }
 
@@ -461,7 +464,7 @@ impl State {
     pub(crate) fn read(&self, at: Timestamp, requests: &[Request], seen: &mut Seen) -> Vec<Answer> {
         let keyspace = self.keyspace.read();
         let first = self.next_rng_seed.fetch_add(requests.len() as u64, Ordering::Relaxed);
-        let mut tally = Tally::default();
+        let mut tally = KeyStats::default();
         let read = |(request, n)| {
             keyspace.answer_counted(at, request, seen, first.wrapping_add(n), &mut tally)
         };
@@ -474,13 +477,13 @@ impl State {
     }
 
     /// Frees something large, without making the caller wait.
-    pub(crate) fn free(&self, thing: impl Send + 'static) {
-        self.background.put(thing);
+    pub(crate) fn drop_in_background(&self, value: impl Send + 'static) {
+        self.background.put(value);
     }
 
     /// Looks at the keyspace.
-    pub(crate) fn with<R>(&self, look: impl FnOnce(&Keyspace) -> R) -> R {
-        look(&self.keyspace.read())
+    pub(crate) fn with<R>(&self, read: impl FnOnce(&Keyspace) -> R) -> R {
+        read(&self.keyspace.read())
     }
 
     pub(crate) fn applied(&self) -> watch::Receiver<u64> {
@@ -507,7 +510,7 @@ impl State {
     }
 
     /// How many nodes vote, if `node` is one of them and the last change, whose index `changed` gives, is applied and complete.
-    pub(super) fn steady_voters(
+    pub(super) fn stable_voter_count(
         &self,
         node: NodeId,
         changed: impl FnOnce() -> u64,
@@ -530,7 +533,7 @@ impl State {
     }
 
     fn publish_sessions(&self) {
-        self.follow_keyspace();
+        self.publish_config();
         let peers = self.with(|keyspace| {
             let peer = |(id, session): (&SessionId, &crate::keyspace::Session)| {
                 let peer = SessionPeer { node: session.node, placement: session.placement.clone() };

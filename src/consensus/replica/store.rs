@@ -35,7 +35,7 @@ impl Store {
     /// When what is there cannot be read, is damaged or of another version.
     pub fn open(disk: Arc<dyn Disk>, fresh: NodeId) -> Result<Self, Error> {
         let place = disk.place("");
-        let strange = |what| Error::Damaged { place: place.clone(), offset: 0, what };
+        let damaged = |what| Error::Damaged { place: place.clone(), offset: 0, what };
         aside::finish(&*disk)?;
         let stored = SnapshotFile::newest(&*disk)?;
         let values = BTreeMap::from([(log::NODE, codec::encode(&fresh))]);
@@ -45,7 +45,7 @@ impl Store {
             tracing::warn!(place, "dropped a write that the end of the last run had cut off");
         }
         let node = recovered.slots.get(&log::NODE).map_or(Ok(fresh), |bytes| {
-            codec::decode(bytes).map_err(|_| strange("a node id that this version does not know"))
+            codec::decode(bytes).map_err(|_| damaged("a node id that this version does not know"))
         })?;
         let log = LogStore::on_disk(writer, &place, recovered)?;
         let (snapshots, formation) = Snapshots::open(disk, stored, log.clone())?;
@@ -54,14 +54,14 @@ impl Store {
             let what = "there is a snapshot of what it held";
             return Err(Error::Missing { place: format!("{place}: the log"), what });
         }
-        let reached = newest.and_then(|(meta, _)| meta.last_log_id);
-        if log.purged().map(|id| id.index()) > reached.map(|id| id.index()) {
+        let snapshot_id = newest.and_then(|(meta, _)| meta.last_log_id);
+        if log.purged().map(|id| id.index()) > snapshot_id.map(|id| id.index()) {
             let what = "the log was cut because it was there";
             return Err(Error::Missing { place: format!("{place}: a snapshot"), what });
         }
-        if let Some(reached) = reached.filter(|_| formation.follows(log.formation())) {
+        if let Some(snapshot_id) = snapshot_id.filter(|_| formation.follows(log.formation())) {
             tracing::warn!(%formation, "going on with a cluster that was being formed anew");
-            log.finish_starting_over(reached, node, formation)?;
+            log.finish_starting_over(snapshot_id, node, formation)?;
         }
         Ok(Self { node, log, snapshots })
     }
@@ -77,7 +77,7 @@ impl Store {
     /// # Errors
     /// When it cannot be written.
     pub async fn begin(&self, now: u64) -> Result<u64, Error> {
-        self.log.begin(now).await
+        self.log.next_generation(now).await
     }
 
     /// Tells whether the node can come back after its process has ended.

@@ -16,17 +16,17 @@ use crate::transport;
 
 /// Why the log cannot be applied, and the applied index at which that was found.
 #[derive(Debug, Default)]
-pub(crate) struct Unreadable(Mutex<Option<(u64, String)>>);
+pub(crate) struct DecodeFailure(Mutex<Option<(u64, String)>>);
 
 impl Replica {
     /// Notes that `what` cannot be read. Gives the reason.
     pub(crate) fn cannot_read(&self, what: &str, cause: &dyn Display) -> String {
         let reason = format!(
             "this node (quorate {}) cannot read {what} from its cluster: {cause}",
-            self.own.release()
+            self.local.release()
         );
         let applied = self.state.applied_index();
-        let before = self.unreadable.0.lock().replace((applied, reason.clone()));
+        let before = self.decode_failure.0.lock().replace((applied, reason.clone()));
         if before.is_none_or(|(at, _)| at != applied) {
             tracing::error!(applied, "{reason}");
         }
@@ -34,21 +34,21 @@ impl Replica {
     }
 
     /// Notes a frame that is too large for this node. Other failures of a stream pass.
-    pub(crate) fn note_failure(&self, error: &transport::Error) {
+    pub(crate) fn record_error(&self, error: &transport::Error) {
         if matches!(error, transport::Error::TooLarge { .. }) {
             self.cannot_read("a frame", &format_args!("{error}; raise transport.frame_max"));
         }
     }
 
     /// Why this node cannot apply the log, if it has applied nothing since it found out.
-    pub(crate) fn stuck(&self) -> Option<String> {
-        let noted = self.unreadable.0.lock().clone();
-        noted.filter(|(at, _)| *at == self.state.applied_index()).map(|(_, reason)| reason)
+    pub(crate) fn stuck_reason(&self) -> Option<String> {
+        let failure = self.decode_failure.0.lock().clone();
+        failure.filter(|(at, _)| *at == self.state.applied_index()).map(|(_, reason)| reason)
     }
 
     /// Refuses something of a feature level that this node does not support.
     pub(crate) fn check_level(&self, what: &str, level: Level) -> Result<(), String> {
-        let supported = self.own.supported;
+        let supported = self.local.supported;
         if level <= supported {
             return Ok(());
         }

@@ -15,13 +15,13 @@ use openraft::raft::{
 use serde::{Deserialize, Serialize};
 
 use super::raft::{LogId, SnapshotMeta, Types, Vote};
-use super::settings::Followed;
+use super::settings::AdoptedSettings;
 use crate::command::{Level, Request};
 use crate::ids::{FormationId, NodeId, Placement, SessionId};
 use crate::time::Timestamp;
 
 /// The first version of the protocol that has [`COMMIT_NEXT`].
-pub(crate) const SHORTCUTS_SINCE: u16 = 3;
+pub(crate) const DELEGATION_SINCE: u16 = 3;
 
 /// A frame among a leader's AppendEntries: the entries of the next one are committed as soon as the follower has them.
 pub(crate) const COMMIT_NEXT: Bytes = Bytes::new();
@@ -50,7 +50,7 @@ pub(crate) enum Call {
     /// That incarnation will not be formed.
     Withdraw { formation: FormationId },
     /// I voted for a later term than yours before I was removed; lead in one beyond it.
-    Outrun { node: NodeId, vote: Vote },
+    AdvanceTerm { node: NodeId, vote: Vote },
     /// The process of this session is proven dead; a durable one may come back with its data.
     Dead { session: SessionId, is_durable: bool },
     /// The majority is gone, or the leader: what do you have?
@@ -74,14 +74,14 @@ pub(crate) enum Call {
     /// Raise the feature level now.
     Raise { level: Level },
     /// As `Promise`, and follow my settings.
-    Found { initiator: NodeId, formation: FormationId, settings: Box<Followed> },
+    Bootstrap { initiator: NodeId, formation: FormationId, settings: Box<AdoptedSettings> },
     /// How is your cluster, and which of these nodes can you prove dead? With `call_back`, dial me there first.
     Probe { about: Vec<(NodeId, Placement)>, call_back: Option<SocketAddr> },
     /// I have left this incarnation once, and have forgotten my votes. From which index on am I no
     /// member of it?
     Return { node: NodeId },
     /// Continue with a journal of your machine. Only release 0.3.0 sends it.
-    Succeed { next: FormationId, beyond: (u64, u64) },
+    ResumeLegacy { next: FormationId, beyond: (u64, u64) },
     /// Whether I, who lead under this vote, have lost my quorum.
     Quorum { vote: Vote, is_lost: bool },
     /// Answer when you have applied this entry. From level 3 on.
@@ -168,7 +168,7 @@ pub(crate) enum Answer {
 
 /// A batch on its way to the leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Forwarded {
+pub(crate) struct ForwardedBatch {
     pub(crate) session: SessionId,
     pub(crate) serial: u64,
     pub(crate) acknowledged: u64,
@@ -177,7 +177,7 @@ pub(crate) struct Forwarded {
 
 /// Why the leader takes no more batches from a stream: from this serial on they are surely in no log.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Rejected {
+pub(crate) struct BatchRejection {
     pub(crate) refused_from: Option<u64>,
 }
 
@@ -207,18 +207,18 @@ pub(crate) enum Urgency {
 
 /// The first frame of a follower: what it has. Nothing else follows from its side.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Wish {
+pub(crate) struct FollowRequest {
     pub(crate) node: NodeId,
     /// The last entry that it has applied.
     pub(crate) applied: Option<LogId>,
     /// The snapshot of which it has a beginning. Without `applied`, it takes no entries, and no snapshot before this one.
-    pub(crate) begun: Option<Begun>,
+    pub(crate) resume: Option<ResumePoint>,
     pub(crate) urgency: Urgency,
 }
 
 /// The beginning of a snapshot. Equal states give equal chunks, so any source that has this snapshot can go on with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Begun {
+pub(crate) struct ResumePoint {
     /// The last entry in it.
     pub(crate) last: LogId,
     /// How many chunks have come.
@@ -227,11 +227,11 @@ pub(crate) struct Begun {
 
 /// What a source sends to a follower.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Supply {
+pub(crate) enum RelayFrame {
     /// Committed entries.
     Entries(AppendEntriesRequest<Types>),
     /// Nothing new, or this beside it; renews no lease.
-    Alive(Alive),
+    Status(SourceStatus),
     /// A snapshot begins, with the chunk of this number.
     Snapshot { vote: Vote, meta: SnapshotMeta, from: u64 },
     /// Its next chunk.
@@ -244,7 +244,7 @@ pub(crate) enum Supply {
 
 /// How a source is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Alive {
+pub(crate) struct SourceStatus {
     /// What it has committed and applied.
     pub(crate) committed: u64,
     /// The newest vote that it knows of.

@@ -198,19 +198,19 @@ pub trait Witness: fmt::Debug + Send + Sync {
 
 /// Where a part of this module tells its witness, if there is one.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stand(Arc<OnceLock<Arc<dyn Witness>>>);
+pub(crate) struct WitnessHook(Arc<OnceLock<Arc<dyn Witness>>>);
 
-impl Stand {
+impl WitnessHook {
     /// Lets a witness in, once.
-    pub(crate) fn call(&self, witness: Arc<dyn Witness>) {
+    pub(crate) fn attach(&self, witness: Arc<dyn Witness>) {
         // A second one has come too late.
         let _late = self.0.set(witness);
     }
 
     /// Tells it, if it is there.
-    pub(crate) fn tell(&self, seen: impl FnOnce() -> Seen) {
+    pub(crate) fn report(&self, event: impl FnOnce() -> Seen) {
         if let Some(witness) = self.0.get() {
-            witness.see(seen());
+            witness.see(event());
         }
     }
 
@@ -218,7 +218,7 @@ impl Stand {
         self.0.get().map_or(Look::Away, |witness| witness.look(index))
     }
 
-    pub(crate) fn is_taken(&self) -> bool {
+    pub(crate) fn is_attached(&self) -> bool {
         self.0.get().is_some()
     }
 }

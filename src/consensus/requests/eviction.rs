@@ -24,17 +24,17 @@ const SLACK_MAX: u64 = 64 * 1024;
 
 /// How many keys one entry evicts, and how long their names are together.
 const VICTIMS_MAX: usize = 1024;
-const NAMES_MAX: usize = 64 * 1024;
+const KEY_BYTES_MAX: usize = 64 * 1024;
 
 /// How many bytes are evicted in one step after the limit was lowered.
-const STEP_MAX: u64 = 512 * 1024;
+const STEP_BYTES_MAX: u64 = 512 * 1024;
 
 /// After this time a batch that was not applied counts as lost.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
 /// A batch that adds data and is not applied yet, with the keys that go before it.
 #[derive(Debug)]
-struct Planned {
+struct PlannedBatch {
     session: SessionId,
     serial: u64,
     since: Instant,
@@ -46,50 +46,51 @@ struct Planned {
 /// What this leader has logged and not yet applied.
 #[derive(Debug, Default)]
 pub(crate) struct Evictions {
-    planned: VecDeque<Planned>,
+    planned: VecDeque<PlannedBatch>,
     /// The names of all their victims.
     chosen: BTreeSet<Bytes>,
     rng_seed: u64,
 }
 
-fn is_over(keyspace: &Keyspace, session: SessionId, serial: u64) -> bool {
+fn is_resolved(keyspace: &Keyspace, session: SessionId, serial: u64) -> bool {
     keyspace.sessions().get(&session).is_none_or(|open| open.last_serial() >= serial)
 }
 
 impl Evictions {
     /// The size that the state will have.
-    fn expected(&mut self, keyspace: &Keyspace) -> u64 {
+    fn expected_size(&mut self, keyspace: &Keyspace) -> u64 {
         let chosen = &mut self.chosen;
         self.planned.retain(|it| {
             let stays =
-                !is_over(keyspace, it.session, it.serial) && it.since.elapsed() < LOST_AFTER;
+                !is_resolved(keyspace, it.session, it.serial) && it.since.elapsed() < LOST_AFTER;
             if !stays {
                 it.victims.iter().for_each(|victim| _ = chosen.remove(&victim.key));
             }
             stays
         });
         let added = self.planned.iter().map(|it| it.added).fold(0, u64::saturating_add);
-        let is_to_come = |it: &&Planned| it.victims.last().is_some_and(|it| keyspace.still_has(it));
-        let freed = self.planned.iter().filter(is_to_come).map(|it| it.freed).sum();
+        let is_pending =
+            |it: &&PlannedBatch| it.victims.last().is_some_and(|it| keyspace.still_has(it));
+        let freed = self.planned.iter().filter(is_pending).map(|it| it.freed).sum();
         keyspace.usage().used.saturating_add(added).saturating_sub(freed)
     }
 
-    fn draw(&mut self, keyspace: &Keyspace) -> u64 {
+    fn next_seed(&mut self, keyspace: &Keyspace) -> u64 {
         self.rng_seed = self.rng_seed.wrapping_add(1);
         self.rng_seed.rotate_left(32) ^ keyspace.revision()
     }
 
     /// The keys that are to go before a batch.
-    fn before(
+    fn victims_for(
         &mut self,
         keyspace: &Keyspace,
         (session, serial): (SessionId, u64),
         requests: &[Request],
     ) -> Vec<Victim> {
         let Some(limit) = keyspace.eviction_limit() else { return Vec::new() };
-        let (expected, added) = (self.expected(keyspace), keyspace.growth_of(requests, limit));
+        let (expected, added) = (self.expected_size(keyspace), keyspace.growth_of(requests, limit));
         let is_repeat = self.planned.iter().any(|it| (it.session, it.serial) == (session, serial));
-        if added == 0 || is_repeat || is_over(keyspace, session, serial) {
+        if added == 0 || is_repeat || is_resolved(keyspace, session, serial) {
             return Vec::new();
         }
         let slack = (limit / SLACK_DIVISOR).min(SLACK_MAX);
@@ -97,37 +98,39 @@ impl Evictions {
             0 => 0,
             excess => excess.min(added).saturating_add(slack),
         };
-        let rng_seed = self.draw(keyspace);
+        let rng_seed = self.next_seed(keyspace);
         let (victims, freed) = keyspace.choose_victims(wanted, rng_seed, &mut self.chosen);
         let (since, copy) = (Instant::now(), victims.clone());
-        self.planned.push_back(Planned { session, serial, since, added, victims, freed });
+        self.planned.push_back(PlannedBatch { session, serial, since, added, victims, freed });
         copy
     }
 
     /// Some of the keys that are to go because the state is above its limit.
     fn beyond_limit(&mut self, keyspace: &Keyspace) -> Vec<Victim> {
         let Some(limit) = keyspace.eviction_limit() else { return Vec::new() };
-        let wanted = self.expected(keyspace).min(keyspace.usage().used).saturating_sub(limit);
+        let wanted = self.expected_size(keyspace).min(keyspace.usage().used).saturating_sub(limit);
         if wanted == 0 {
             return Vec::new();
         }
-        let rng_seed = self.draw(keyspace);
-        keyspace.choose_victims(wanted.min(STEP_MAX), rng_seed, &mut self.chosen.clone()).0
+        let rng_seed = self.next_seed(keyspace);
+        keyspace.choose_victims(wanted.min(STEP_BYTES_MAX), rng_seed, &mut self.chosen.clone()).0
     }
 }
 
 /// Splits victims into entries of a bounded size.
 fn entries(victims: Vec<Victim>) -> Vec<Action> {
-    let (mut entries, mut some, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let (mut entries, mut chunk, mut bytes) = (Vec::new(), Vec::new(), 0);
     for victim in victims {
-        if !some.is_empty() && (some.len() >= VICTIMS_MAX || bytes + victim.key.len() > NAMES_MAX) {
-            entries.push(Action::Evict(std::mem::take(&mut some)));
+        if !chunk.is_empty()
+            && (chunk.len() >= VICTIMS_MAX || bytes + victim.key.len() > KEY_BYTES_MAX)
+        {
+            entries.push(Action::Evict(std::mem::take(&mut chunk)));
             bytes = 0;
         }
         bytes += victim.key.len();
-        some.push(victim);
+        chunk.push(victim);
     }
-    entries.extend((!some.is_empty()).then_some(Action::Evict(some)));
+    entries.extend((!chunk.is_empty()).then_some(Action::Evict(chunk)));
     entries
 }
 
@@ -146,7 +149,9 @@ impl Requests {
 
     /// Logs the deletes that make space for a batch.
     pub(super) async fn evict_before(&self, batch: (SessionId, u64), requests: &[Request]) {
-        for entry in self.plan(|evictions, keyspace| evictions.before(keyspace, batch, requests)) {
+        for entry in
+            self.plan(|evictions, keyspace| evictions.victims_for(keyspace, batch, requests))
+        {
             // The batch is refused for the same reason, and its caller is told.
             if self.append(entry).await.is_err() {
                 return;

@@ -5,7 +5,7 @@
 use tokio::sync::{mpsc, oneshot};
 
 /// How many questions wait at most; who asks more waits to ask.
-pub(crate) const WAITING_MAX: usize = 1024;
+pub(crate) const QUEUE_MAX: usize = 1024;
 
 /// Who waits for an index.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct IndexQueue(mpsc::Sender<IndexWaiter>);
 
 impl IndexQueue {
     pub(crate) fn new() -> (Self, mpsc::Receiver<IndexWaiter>) {
-        let (queue, inbox) = mpsc::channel(WAITING_MAX);
+        let (queue, inbox) = mpsc::channel(QUEUE_MAX);
         (Self(queue), inbox)
     }
 

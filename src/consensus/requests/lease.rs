@@ -21,65 +21,66 @@ use crate::consensus::replica::wire::Answer;
 use crate::time::Timestamp;
 
 /// How long the engine may take to tell of its leader's last word; one that takes longer promises nothing.
-const LOOK_MAX: Duration = Duration::from_millis(5);
+const ENGINE_TIMEOUT: Duration = Duration::from_millis(5);
 /// How long a read waits until this node has applied what it has told others is committed.
-const APPLY_MAX: Duration = Duration::from_millis(100);
+const APPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Requests {
     /// Tells whether a lease holds, and has held since it was taken.
-    pub(super) fn holds(&self, lease: &GrantedLease) -> bool {
-        lease.holds(self.replica.stand()) && !self.replica.yield_promise.is_bound()
+    pub(super) fn is_lease_valid(&self, lease: &GrantedLease) -> bool {
+        lease.is_valid(self.replica.lease_stamp()) && !self.replica.yield_promise.is_active()
     }
 
     /// The lease of this node, if it has one that holds.
-    pub(super) fn held_lease(&self) -> Option<GrantedLease> {
-        self.replica.lease.last().filter(|lease| self.holds(lease))
+    pub(super) fn valid_lease(&self) -> Option<GrantedLease> {
+        self.replica.lease.last().filter(|lease| self.is_lease_valid(lease))
     }
 
     /// Has the voters asked again in time, for reads that go on.
     pub(super) fn renew_lease(&self) {
-        if self.replica.lease.is_due(self.replica.clock.elapsed()) {
+        if self.replica.lease.take_renewal(self.replica.clock.elapsed()) {
             self.read_indexes.renew();
         }
     }
 
     /// Confirms a read of this node's state at once, if it has a lease. Gives the leader's clock.
     pub(crate) async fn confirm_by_lease(&self) -> Option<Timestamp> {
-        self.held_lease()?;
-        self.settle_unix_time().await;
+        self.valid_lease()?;
+        self.sync_unix_time().await;
         // Before the index, which then knows of all that was put off by then.
         let at = self.replica.state.stamp();
-        let held = self.replica.lease.last()?;
+        let lease = self.replica.lease.last()?;
         // What this node has answered itself is in its state. Others have answered only what it had told them is committed.
-        let index = held.committed.max(self.replica.links.committed());
+        let index = lease.committed.max(self.replica.links.committed());
         // Behind the index: a lease that holds by now held when the index was read.
-        if !self.holds(&held) {
+        if !self.is_lease_valid(&lease) {
             return None;
         }
         self.renew_lease();
         if self.replica.state.applied_index() < index {
-            let index = self.seen_of(index).await?;
+            let index = self.visible_index(index).await?;
             let mut applied = self.replica.state.applied();
             let reached = applied.wait_for(|applied| *applied >= index);
-            timeout(APPLY_MAX, reached).await.ok()?.ok()?;
+            timeout(APPLY_TIMEOUT, reached).await.ok()?.ok()?;
         }
         Some(at)
     }
 
     /// Tells the last vote that this node gave, and for how long it surely gives no other.
-    pub(crate) async fn tell_vote(&self) -> Answer {
+    pub(crate) async fn report_vote(&self) -> Answer {
         // Before the look at the engine: the next engine keeps whatever this one promises.
         self.replica.gate.promise();
         let (vote, longest) = (self.given_vote(), self.replica.engines.timing().election_max);
-        let look = |state: &RaftState<Types>| (*state.vote_ref(), state.vote_last_modified());
-        let heard = match timeout(LOOK_MAX, self.replica.raft().with_raft_state(look)).await {
-            Ok(Ok((own, heard))) if own.committed && vote == Some(own) => heard,
-            _ => None,
-        };
+        let query = |state: &RaftState<Types>| (*state.vote_ref(), state.vote_last_modified());
+        let contact =
+            match timeout(ENGINE_TIMEOUT, self.replica.raft().with_raft_state(query)).await {
+                Ok(Ok((current, at))) if current.committed && vote == Some(current) => at,
+                _ => None,
+            };
         // A new engine gives its start as the time of its vote, but holds to no leader until it has heard one.
         let age = self.replica.engines.age();
         let since =
-            heard.map(|at| at.elapsed()).filter(|since| *since < age).unwrap_or(Duration::MAX);
+            contact.map(|at| at.elapsed()).filter(|since| *since < age).unwrap_or(Duration::MAX);
         Answer::GivenVote {
             vote,
             holds_for: longest

@@ -3,20 +3,20 @@
 //! Has both the requesting node's side and the leader's side. Invariant: one node's writes enter
 //! the log in the order of their serials.
 
-pub(super) mod ahead;
 mod eviction;
 pub(super) mod features;
 pub(super) mod index_queue;
 pub(super) mod lease;
 mod order;
-mod patience;
 pub(super) mod propose;
 pub(super) mod read_index;
 pub(super) mod reads;
+pub(super) mod reveal;
+mod script_timer;
 pub(super) mod session_clocks;
 pub(super) mod sessions;
 pub(super) mod shared;
-pub(super) mod showing;
+pub(super) mod speculative;
 pub(super) mod submit;
 pub(super) mod unix_time;
 pub(super) mod writer;

@@ -20,23 +20,23 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::OneshotResponder;
 use tokio::time::Instant;
 
-use super::ahead::{Ahead, Extent, LeaderId, OrderState, Settings};
 use super::shared::Requests;
+use super::speculative::{LeaderId, LogExtent, SequencerState, Settings, SpeculativeFork};
 use crate::codec;
 use crate::command::settings::Setting;
 use crate::command::{Action, Command, Entry, Request};
-use crate::consensus::replica::long::{LONG, aside};
+use crate::consensus::replica::long_entry::{LONG_EFFORT, run_blocking};
 use crate::consensus::replica::raft::{Proposal, Types};
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::keyspace::{Keyspace, Rehearsed, ScriptLimits};
 use crate::scripts::{self, Engine};
 
 /// How long the fork is kept without a script. Every entry is applied to it too.
-const IDLE: Duration = Duration::from_millis(100);
+const FORK_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long it is kept at most: the longer it lives, the less it shares with the state.
-const LIFE: Duration = Duration::from_secs(2);
+const FORK_AGE_MAX: Duration = Duration::from_secs(2);
 /// How long the leader may take to say whether it runs a script.
-const ANSWER_MAX: Duration = Duration::from_millis(500);
+const KILL_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Response = openraft::raft::ClientWriteResponse<Types>;
 /// What becomes of an entry.
@@ -47,7 +47,7 @@ pub(super) type Outcome = openraft::type_config::alias::OneshotReceiverOf<
 
 /// Why an entry was not proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refused {
+pub(super) enum ProposeError {
     /// Another node leads.
     NotLeader,
     /// The engine has stopped.
@@ -74,90 +74,93 @@ impl Requests {
             Ok(self.order.kill_script())
         } else {
             let peer = self.replica.links.peer(leader, &placement);
-            self.replica.links.call(&peer, &Call::KillScript, ANSWER_MAX).await
+            self.replica.links.call(&peer, &Call::KillScript, KILL_TIMEOUT).await
         };
         matches!(answer, Ok(Answer::Done))
     }
 
     /// Proposes an entry behind all that this node has proposed before. Scripts in it are run first.
-    pub(super) async fn append(&self, action: Action) -> Result<Outcome, Refused> {
-        let mut turn = self.order.turn.lock().await;
+    pub(super) async fn append(&self, action: Action) -> Result<Outcome, ProposeError> {
+        let mut order = self.order.state.lock().await;
         if has_scripts(&action) {
-            let appended = self.append_scripts(&mut turn, action).await;
-            self.order.patience.end();
+            let appended = self.append_scripts(&mut order, action).await;
+            self.order.script_timer.end();
             return appended;
         }
         let entry = Entry { at: self.replica.state.stamp(), action };
-        let ahead = self.follow(&mut turn, &entry);
+        let fork = self.advance_fork(&mut order, &entry);
         let written = self.write(entry, None).await;
         // A caller that gives up before that leaves no fork that has more than the log.
-        turn.ahead = ahead;
+        order.fork = fork;
         written
     }
 
     /// Keeps the fork in step with the log, as long as that is worth it.
-    fn follow(&self, turn: &mut OrderState, entry: &Entry) -> Option<Ahead> {
-        let mut ahead = turn.ahead.take()?;
+    fn advance_fork(&self, order: &mut SequencerState, entry: &Entry) -> Option<SpeculativeFork> {
+        let mut fork = order.fork.take()?;
         // The index of an entry, which names the session that it opens, is known only in the log.
         let is_open = matches!(entry.action, Action::Open { .. });
-        if !is_open && ahead.used.elapsed() < IDLE && ahead.keyspace.effort(entry) < LONG {
-            ahead.keyspace.apply(0, entry);
-            ahead.extent.last = ahead.extent.last.saturating_add(1);
-            return Some(ahead);
+        if !is_open
+            && fork.last_used.elapsed() < FORK_IDLE_TIMEOUT
+            && fork.keyspace.effort(entry) < LONG_EFFORT
+        {
+            fork.keyspace.apply(0, entry);
+            fork.extent.last = fork.extent.last.saturating_add(1);
+            return Some(fork);
         }
-        self.replica.state.free(ahead);
+        self.replica.state.drop_in_background(fork);
         None
     }
 
     async fn append_scripts(
         &self,
-        turn: &mut OrderState,
+        order: &mut SequencerState,
         action: Action,
-    ) -> Result<Outcome, Refused> {
+    ) -> Result<Outcome, ProposeError> {
         let Action::Batch { session, serial, acknowledged, mut requests } = action else {
             unreachable!("only batches have scripts")
         };
         let Settings { lua, key_max } = self.order.settings.lock().clone();
         // The cluster's limit takes the place of the configured one.
-        let mut changed = self.replica.own.configured.differences(self.replica.settings());
+        let mut changed = self.replica.local.configured.differences(self.replica.settings());
         let is_changed = changed.any(|setting| setting == Setting::KeyMax);
         let key_max =
             if is_changed { self.replica.settings().count(Setting::KeyMax) } else { key_max };
         let bytes_max = self.submission_max.saturating_sub(codec::size_of(&requests));
         let limits = ScriptLimits { bytes_max, key_max };
-        self.order.patience.begin(lua.time_max);
+        self.order.script_timer.begin(lua.time_max);
         loop {
-            let ahead = match turn.ahead.take() {
-                Some(ahead) if self.is_right(&ahead).await => ahead,
-                _ => self.catch_up().await?,
+            let fork = match order.fork.take() {
+                Some(fork) if self.is_fork_valid(&fork).await => fork,
+                _ => self.new_fork().await?,
             };
-            let engine = turn.engine.take().unwrap_or_else(|| {
-                let watch = Arc::clone(&self.order.patience) as Arc<dyn scripts::Watch>;
+            let engine = order.engine.take().unwrap_or_else(|| {
+                let watch = Arc::clone(&self.order.script_timer) as Arc<dyn scripts::Watch>;
                 Box::new(Engine::new(scripts::Limits::new(&lua, watch)))
             });
             let action = Action::Batch { session, serial, acknowledged, requests };
             let entry = Entry { at: self.replica.state.stamp(), action };
-            let patience = Arc::clone(&self.order.patience);
-            let rehearse = move || {
-                let mut ahead = ahead;
-                let (engine, rehearsed) =
-                    patience.pass(|| ahead.keyspace.rehearse(&entry, engine, limits));
-                (ahead, engine, entry.at, rehearsed)
+            let timer = Arc::clone(&self.order.script_timer);
+            let run = move || {
+                let mut fork = fork;
+                let (engine, result) =
+                    timer.time_pass(|| fork.keyspace.rehearse(&entry, engine, limits));
+                (fork, engine, entry.at, result)
             };
-            let (mut ahead, engine, at, rehearsed) =
-                aside(rehearse).await.map_err(|_| Refused::Stopped)?;
-            turn.engine = Some(engine);
-            match rehearsed {
+            let (mut fork, engine, at, result) =
+                run_blocking(run).await.map_err(|_| ProposeError::Stopped)?;
+            order.engine = Some(engine);
+            match result {
                 Rehearsed::Done(requests) => {
-                    ahead.used = Instant::now();
-                    ahead.extent.last = ahead.extent.last.saturating_add(1);
+                    fork.last_used = Instant::now();
+                    fork.extent.last = fork.extent.last.saturating_add(1);
                     let action = Action::Batch { session, serial, acknowledged, requests };
-                    let written = self.write(Entry { at, action }, Some(ahead.leader)).await;
-                    turn.ahead = Some(ahead);
+                    let written = self.write(Entry { at, action }, Some(fork.leader)).await;
+                    order.fork = Some(fork);
                     return written;
                 }
                 Rehearsed::Again(next) => {
-                    self.replica.state.free(ahead);
+                    self.replica.state.drop_in_background(fork);
                     requests = next;
                 }
             }
@@ -165,49 +168,51 @@ impl Requests {
     }
 
     /// Drops the fork when no script needs it. To be called now and then.
-    pub(super) fn rest(&self) {
-        if let Ok(mut turn) = self.order.turn.try_lock()
-            && let Some(ahead) = turn.ahead.take_if(|ahead| ahead.used.elapsed() >= IDLE)
+    pub(super) fn drop_idle_fork(&self) {
+        if let Ok(mut order) = self.order.state.try_lock()
+            && let Some(fork) =
+                order.fork.take_if(|fork| fork.last_used.elapsed() >= FORK_IDLE_TIMEOUT)
         {
-            self.replica.state.free(ahead);
+            self.replica.state.drop_in_background(fork);
         }
     }
 
     /// Tells whether a fork has what is in the log, and nothing else. Should the lead change hands right now, the log refuses what
     /// comes of it.
-    async fn is_right(&self, ahead: &Ahead) -> bool {
-        ahead.made.elapsed() < LIFE
-            && ahead.formation == self.replica.links.formation()
+    async fn is_fork_valid(&self, fork: &SpeculativeFork) -> bool {
+        fork.created_at.elapsed() < FORK_AGE_MAX
+            && fork.formation == self.replica.links.formation()
             && self.replica.is_leader()
-            && self.replica.log.vote().is_some_and(|vote| ahead.leader == vote.leader_id)
-            && self.extent().await == Some(ahead.extent)
+            && self.replica.log.vote().is_some_and(|vote| fork.leader == vote.leader_id)
+            && self.extent().await == Some(fork.extent)
     }
 
     /// How far the log goes behind all that this node has proposed: the engine takes one thing after the other.
-    async fn extent(&self) -> Option<Extent> {
-        let look = |state: &RaftState<Types>| Extent {
+    async fn extent(&self) -> Option<LogExtent> {
+        let query = |state: &RaftState<Types>| LogExtent {
             last: state.log_ids.last().map_or(0, |id| id.index()),
             membership: *state.membership_state.effective().log_id(),
         };
-        self.replica.raft().with_raft_state(look).await.ok()
+        self.replica.raft().with_raft_state(query).await.ok()
     }
 
     /// Forks the state once it has everything that was proposed: an entry that is proposed behind that is applied then.
-    async fn catch_up(&self) -> Result<Ahead, Refused> {
+    async fn new_fork(&self) -> Result<SpeculativeFork, ProposeError> {
         let formation = self.replica.links.formation();
         let leader = self.apply_proposed().await?;
         // What stands behind the tick is the engine's own.
-        let extent = self.extent().await.ok_or(Refused::Stopped)?;
+        let extent = self.extent().await.ok_or(ProposeError::Stopped)?;
         let keyspace = self.replica.state.with(Keyspace::fork);
         let now = Instant::now();
-        Ok(Ahead { keyspace, leader, extent, formation, made: now, used: now })
+        Ok(SpeculativeFork { keyspace, leader, extent, formation, created_at: now, last_used: now })
     }
 
     /// Waits until all that was proposed is applied here. Gives the leadership under which it was.
-    pub(super) async fn apply_proposed(&self) -> Result<LeaderId, Refused> {
+    pub(super) async fn apply_proposed(&self) -> Result<LeaderId, ProposeError> {
         let tick = Entry { at: self.replica.state.stamp(), action: Action::Tick };
         let outcome = self.write(tick, None).await?.await;
-        let response = outcome.map_err(|_| Refused::Stopped)?.map_err(|_| Refused::NotLeader)?;
+        let response =
+            outcome.map_err(|_| ProposeError::Stopped)?.map_err(|_| ProposeError::NotLeader)?;
         Ok(*response.log_id.committed_leader_id())
     }
 
@@ -216,14 +221,14 @@ impl Requests {
         &self,
         entry: Entry,
         leader: Option<LeaderId>,
-    ) -> Result<Outcome, Refused> {
+    ) -> Result<Outcome, ProposeError> {
         let (responder, outcome) = OneshotResponder::<Types, _>::new_pair();
         let raft = self.replica.raft();
         let mut request = raft.write(Proposal(Arc::new(entry))).responder(responder);
         if let Some(leader) = leader {
             request = request.with_leader(leader);
         }
-        request.await.map_err(|_| Refused::Stopped)?;
+        request.await.map_err(|_| ProposeError::Stopped)?;
         Ok(outcome)
     }
 }

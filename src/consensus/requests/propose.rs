@@ -9,37 +9,40 @@ use futures_util::stream::FuturesOrdered;
 use openraft::errors::ClientWriteError;
 use tokio::sync::mpsc;
 
-use super::order::Refused;
+use super::order::ProposeError;
 use super::shared::Requests;
 use crate::codec;
 use crate::command::{Action, Level};
-use crate::consensus::replica::wire::{Forwarded, Rejected};
+use crate::consensus::replica::wire::{BatchRejection, ForwardedBatch};
 use crate::ids::SessionId;
 use crate::transport::{Error, Inbound};
 
 /// How many batches of one source are in the log but not yet committed.
-const UNDER_WAY_MAX: usize = 64;
+const IN_FLIGHT_MAX: usize = 64;
 
 /// Proposes what comes out of `inbox` until the source ends or one is not taken. Gives the serial from which on nothing
 /// is in the log, if that is certain.
-pub(crate) async fn run(shared: &Requests, inbox: &mut mpsc::Receiver<Forwarded>) -> Option<u64> {
-    let mut under_way = FuturesOrdered::new();
+pub(crate) async fn run(
+    shared: &Requests,
+    inbox: &mut mpsc::Receiver<ForwardedBatch>,
+) -> Option<u64> {
+    let mut in_flight = FuturesOrdered::new();
     loop {
         tokio::select! {
             biased;
-            Some((serial, outcome)) = under_way.next(), if !under_way.is_empty() => match outcome {
+            Some((serial, outcome)) = in_flight.next(), if !in_flight.is_empty() => match outcome {
                 Ok(Ok(_)) => {}
                 Ok(Err(ClientWriteError::ForwardToLeader(_))) => return Some(serial),
                 Ok(Err(_)) | Err(_) => return None,
             },
-            batch = inbox.recv(), if under_way.len() < UNDER_WAY_MAX => {
-                let Forwarded { session, serial, acknowledged, requests } = batch?;
+            batch = inbox.recv(), if in_flight.len() < IN_FLIGHT_MAX => {
+                let ForwardedBatch { session, serial, acknowledged, requests } = batch?;
                 // This leader may have yet to apply the entry that raised the level, or may have gone on without it.
                 if requests.iter().any(|it| it.level() > Level::V0_2 && it.level() > shared.replica.state.level()) {
                     return Some(serial);
                 }
-                shared.session_clocks.hear(session);
-                shared.settle_unix_time().await;
+                shared.session_clocks.touch(session);
+                shared.sync_unix_time().await;
                 if shared.has_eviction() {
                     Box::pin(shared.evict_before((session, serial), &requests)).await;
                 }
@@ -47,11 +50,11 @@ pub(crate) async fn run(shared: &Requests, inbox: &mut mpsc::Receiver<Forwarded>
                 match shared.append(action).await {
                     Ok(outcome) => {
                         // One with scripts may have waited here for a majority.
-                        shared.session_clocks.hear(session);
-                        under_way.push_back(async move { (serial, outcome.await) });
+                        shared.session_clocks.touch(session);
+                        in_flight.push_back(async move { (serial, outcome.await) });
                     }
-                    Err(Refused::NotLeader) => return Some(serial),
-                    Err(Refused::Stopped) => return None,
+                    Err(ProposeError::NotLeader) => return Some(serial),
+                    Err(ProposeError::Stopped) => return None,
                 }
             }
         }
@@ -61,13 +64,13 @@ pub(crate) async fn run(shared: &Requests, inbox: &mut mpsc::Receiver<Forwarded>
 /// Serves another node's writer.
 pub(crate) async fn serve(shared: &Requests, inbound: Inbound) -> Result<(), Error> {
     let Inbound { mut sender, mut receiver, remote, .. } = inbound;
-    let (outbox, mut inbox) = mpsc::channel(UNDER_WAY_MAX);
+    let (outbox, mut inbox) = mpsc::channel(IN_FLIGHT_MAX);
     // Gives what to answer if a batch cannot be read.
     let read = async {
         while let Some(frame) = receiver.receive().await? {
-            match codec::decode::<Forwarded>(&frame) {
+            match codec::decode::<ForwardedBatch>(&frame) {
                 Ok(batch) => _ = outbox.send(batch).await,
-                Err(error) => return Ok(Some(unreadable(shared, &remote.name, &frame, &error))),
+                Err(error) => return Ok(Some(reject_batch(shared, &remote.name, &frame, &error))),
             }
         }
         Ok::<_, Error>(None)
@@ -79,16 +82,16 @@ pub(crate) async fn serve(shared: &Requests, inbound: Inbound) -> Result<(), Err
             None => return Ok(()),
         },
     };
-    sender.send(codec::encode(&Rejected { refused_from })).await?;
+    sender.send(codec::encode(&BatchRejection { refused_from })).await?;
     sender.finish();
     Ok(())
 }
 
 /// Logs a batch that cannot be read, once, and gives its serial. Its callers then learn that it had no effect, and later batches go on.
-fn unreadable(shared: &Requests, peer: &str, frame: &[u8], error: &codec::Error) -> Option<u64> {
-    let batch = codec::decode_start::<(SessionId, u64)>(frame).ok().map(|(batch, _)| batch);
+fn reject_batch(shared: &Requests, peer: &str, frame: &[u8], error: &codec::Error) -> Option<u64> {
+    let batch = codec::decode_prefix::<(SessionId, u64)>(frame).ok().map(|(batch, _)| batch);
     if shared.unreadable_batch.lock().replace(batch) != Some(batch) {
-        let release = shared.replica.own.release();
+        let release = shared.replica.local.release();
         tracing::error!(peer, %error, "this leader (quorate {release}) cannot read a forwarded write, and refuses it");
     }
     batch.map(|(_, serial)| serial)

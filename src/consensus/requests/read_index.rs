@@ -31,14 +31,14 @@ use futures_util::stream::FuturesUnordered;
 use openraft::RaftState;
 use tokio::sync::mpsc;
 
-use super::index_queue::{IndexWaiter, WAITING_MAX};
+use super::index_queue::{IndexWaiter, QUEUE_MAX};
 use super::shared::Requests;
 use crate::consensus::replica::raft::{Types, Vote};
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::NodeId;
 
 /// How long a voter may take to tell its vote.
-const VOTE_MAX: Duration = Duration::from_millis(500);
+const VOTE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many rounds are under way at once at most; until one is over, who asks waits and then shares the next.
 const ROUNDS_MAX: usize = 4;
 
@@ -50,7 +50,7 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<IndexWa
         tokio::select! {
             biased;
             Some(()) = rounds.next() => {}
-            count = inbox.recv_many(&mut waiting, WAITING_MAX), if rounds.len() < ROUNDS_MAX => {
+            count = inbox.recv_many(&mut waiting, QUEUE_MAX), if rounds.len() < ROUNDS_MAX => {
                 if count == 0 {
                     return;
                 }
@@ -61,7 +61,7 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<IndexWa
 }
 
 async fn round(shared: &Requests, waiting: Vec<IndexWaiter>) {
-    let index = shared.index_of_majority().await;
+    let index = shared.index_by_majority().await;
     for IndexWaiter(done) in waiting {
         // Who went away needs no answer.
         let _gone = done.send(index);
@@ -69,28 +69,28 @@ async fn round(shared: &Requests, waiting: Vec<IndexWaiter>) {
 }
 
 /// Tells how far a node must have applied to answer reads that began before it asked.
-pub(crate) async fn answer(shared: &Requests, asker: NodeId, vote: Option<Vote>) -> Answer {
+pub(crate) async fn answer(shared: &Requests, caller: NodeId, vote: Option<Vote>) -> Answer {
     if !shared.replica.is_leader() {
         return Answer::NotLeader { leader: shared.observers.leader() };
     }
-    shared.settle_unix_time().await;
+    shared.sync_unix_time().await;
     // Before the index, which then knows of all that was put off by then.
     let at = shared.replica.state.stamp();
     let mut index = shared.index_by_lease().await;
     if index.is_none() {
-        index = shared.index_between_two(asker, vote).await;
+        index = shared.index_by_pair(caller, vote).await;
     }
     if index.is_none() {
         index = shared.read_indexes.index().await;
     }
     let index = match index {
-        Some(index) => shared.seen_of(index).await,
+        Some(index) => shared.visible_index(index).await,
         None => None,
     };
     match index {
         Some(index) => {
-            if asker != shared.replica.node {
-                shared.replica.links.want_commits();
+            if caller != shared.replica.node {
+                shared.replica.links.flush_commits();
             }
             Answer::ReadIndex { index, at }
         }
@@ -100,7 +100,7 @@ pub(crate) async fn answer(shared: &Requests, asker: NodeId, vote: Option<Vote>)
 
 /// What a leader stands on.
 #[derive(Debug)]
-struct Footing {
+struct LeaderState {
     vote: Vote,
     /// Of an entry of its own term, which is committed or which a follower may have committed itself.
     committed: u64,
@@ -108,8 +108,8 @@ struct Footing {
     configs: Vec<BTreeSet<NodeId>>,
 }
 
-impl Footing {
-    fn of(node: NodeId, state: &RaftState<Types>) -> Option<Self> {
+impl LeaderState {
+    fn from_raft(node: NodeId, state: &RaftState<Types>) -> Option<Self> {
         let (vote, committed) = (*state.vote_ref(), *state.cluster_committed()?);
         let leads = vote.committed && vote.leader_id.node_id == node;
         let configs = state.membership_state.effective().membership().get_joint_config().clone();
@@ -124,79 +124,80 @@ impl Footing {
     }
 
     /// Tells whether the leader and a node that had this vote when it asked are a majority.
-    fn is_with(&self, leader: NodeId, asker: NodeId, vote: Option<Vote>) -> bool {
-        vote == Some(self.vote) && self.is_majority(&BTreeSet::from([leader, asker]))
+    fn is_pair_quorum(&self, leader: NodeId, caller: NodeId, vote: Option<Vote>) -> bool {
+        vote == Some(self.vote) && self.is_majority(&BTreeSet::from([leader, caller]))
     }
 }
 
 impl Requests {
     /// The last vote that this node gave, as long as it keeps to its incarnation.
     pub(crate) fn given_vote(&self) -> Option<Vote> {
-        self.replica.log.vote().filter(|_| !self.replica.yield_promise.is_bound())
+        self.replica.log.vote().filter(|_| !self.replica.yield_promise.is_active())
     }
 
-    async fn footing(&self) -> Option<Footing> {
+    async fn leader_state(&self) -> Option<LeaderState> {
         let node = self.replica.node;
-        let look = move |state: &RaftState<Types>| Footing::of(node, state);
+        let query = move |state: &RaftState<Types>| LeaderState::from_raft(node, state);
         // Before the look: what is delegated under a later vote takes its place.
         let delegated =
             self.replica.log.vote().map(|vote| (vote, self.replica.links.acks.delegated(vote)));
-        let mut footing = self.replica.raft().with_raft_state(look).await.ok()??;
+        let mut leader = self.replica.raft().with_raft_state(query).await.ok()??;
         let (_, delegated) =
-            delegated.filter(|(vote, _)| vote.leader_id == footing.vote.leader_id)?;
-        footing.committed = footing.committed.max(delegated);
-        (!self.replica.yield_promise.is_bound()).then_some(footing)
+            delegated.filter(|(vote, _)| vote.leader_id == leader.vote.leader_id)?;
+        leader.committed = leader.committed.max(delegated);
+        (!self.replica.yield_promise.is_active()).then_some(leader)
     }
 
     /// The committed index, if this node leads on a lease.
     async fn index_by_lease(&self) -> Option<u64> {
-        let held = self.held_lease()?;
-        let footing = self.footing().await?;
+        let lease = self.valid_lease()?;
+        let leader = self.leader_state().await?;
         self.renew_lease();
-        self.holds(&held).then_some(footing.committed)
+        self.is_lease_valid(&lease).then_some(leader.committed)
     }
 
     /// The committed index, if this node leads and is, together with the one that asks and had this vote when it asked, a
     /// majority of the voters.
-    pub(crate) async fn index_between_two(&self, asker: NodeId, vote: Option<Vote>) -> Option<u64> {
+    pub(crate) async fn index_by_pair(&self, caller: NodeId, vote: Option<Vote>) -> Option<u64> {
         vote.filter(|vote| vote.leader_id.node_id == self.replica.node)?;
-        let footing = self.footing().await?;
-        footing.is_with(self.replica.node, asker, vote).then_some(footing.committed)
+        let leader = self.leader_state().await?;
+        leader.is_pair_quorum(self.replica.node, caller, vote).then_some(leader.committed)
     }
 
     /// The committed index of now, if this node leads and a majority of the voters tells so.
-    pub(crate) async fn index_of_majority(&self) -> Option<u64> {
-        let begun = self.replica.stand();
-        let footing = self.footing().await?;
-        let mut with_it = BTreeSet::from([self.replica.node]);
-        let voters: BTreeSet<_> = footing.configs.iter().flatten().copied().collect();
+    pub(crate) async fn index_by_majority(&self) -> Option<u64> {
+        let start = self.replica.lease_stamp();
+        let leader = self.leader_state().await?;
+        let mut confirmed = BTreeSet::from([self.replica.node]);
+        let voters: BTreeSet<_> = leader.configs.iter().flatten().copied().collect();
         let others = voters.into_iter().filter(|id| *id != self.replica.node);
-        let mut told: FuturesUnordered<_> = others.map(|id| self.vote_of(id)).collect();
+        let mut replies: FuturesUnordered<_> = others.map(|id| self.vote_of(id)).collect();
         let mut promised = self.replica.timing().election_max;
-        while !footing.is_majority(&with_it) {
-            let (voter, vote, holds_for) = told.next().await?;
-            if vote == Some(footing.vote) {
-                with_it.insert(voter);
+        while !leader.is_majority(&confirmed) {
+            let (voter, vote, holds_for) = replies.next().await?;
+            if vote == Some(leader.vote) {
+                confirmed.insert(voter);
                 promised = promised.min(holds_for);
             }
         }
         // A leader that was removed has another one lead soon, of its own accord.
-        let stays = footing.configs.iter().all(|voters| voters.contains(&self.replica.node));
+        let stays = leader.configs.iter().all(|voters| voters.contains(&self.replica.node));
         if stays && self.replica.config.leader_lease {
-            self.replica.lease.take(begun, footing.vote, footing.committed, promised);
+            self.replica.lease.acquire(start, leader.vote, leader.committed, promised);
         }
-        Some(footing.committed)
+        Some(leader.committed)
     }
 
     /// Asks another voter for the last vote that it gave, and for how long it gives no other.
     async fn vote_of(&self, voter: NodeId) -> (NodeId, Option<Vote>, Duration) {
-        let asked = async {
+        let call = async {
             let peer = self.replica.links.peer(voter, &self.observers.placement_of(voter)?);
-            let told = self.replica.links.call(&peer, &Call::GivenVote, VOTE_MAX).await.ok()?;
-            let Answer::GivenVote { vote, holds_for } = told else { return None };
+            let reply =
+                self.replica.links.call(&peer, &Call::GivenVote, VOTE_TIMEOUT).await.ok()?;
+            let Answer::GivenVote { vote, holds_for } = reply else { return None };
             Some((vote, holds_for))
         };
-        let (vote, holds_for) = asked.await.unwrap_or_default();
+        let (vote, holds_for) = call.await.unwrap_or_default();
         (voter, vote, holds_for)
     }
 }
@@ -210,14 +211,14 @@ mod tests {
     }
 
     /// That of node 1.
-    fn footing(configs: &[&[u64]]) -> Footing {
+    fn leader_state(configs: &[&[u64]]) -> LeaderState {
         let vote = Vote::new_committed(1, NodeId::from_random(1));
-        Footing { vote, committed: 1, configs: configs.iter().map(|ids| set(ids)).collect() }
+        LeaderState { vote, committed: 1, configs: configs.iter().map(|ids| set(ids)).collect() }
     }
 
     #[test]
-    fn while_a_change_is_half_done_it_must_be_a_majority_of_both_sets() {
-        for (with_it, configs, expected) in [
+    fn a_joint_configuration_needs_a_majority_of_both_sets() {
+        for (confirmed, configs, expected) in [
             (&[1, 2][..], &[&[1, 2][..]][..], true),
             (&[1, 2], &[&[1, 2, 3]], true),
             (&[1, 2], &[&[1, 3]], false),
@@ -230,8 +231,8 @@ mod tests {
             (&[1, 2], &[&[1, 2, 3], &[1, 3, 4]], false),
             (&[1, 2], &[&[1, 2, 3], &[1, 2, 3, 4, 5]], false),
         ] {
-            let footing = footing(configs);
-            assert_eq!(footing.is_majority(&set(with_it)), expected, "{with_it:?}: {footing:?}");
+            let leader = leader_state(configs);
+            assert_eq!(leader.is_majority(&set(confirmed)), expected, "{confirmed:?}: {leader:?}");
         }
     }
 }

@@ -18,26 +18,26 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::time::Timestamp;
 
 /// How long one question may take before it is asked again.
-const QUESTION_MAX: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait before asking again.
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// How often deadlines are looked at while a question is open.
-const TICK: Duration = Duration::from_millis(20);
+const DEADLINE_INTERVAL: Duration = Duration::from_millis(20);
 /// How many reads share one question at most.
-const SHARED_MAX: usize = 65_536;
+const BATCH_LEN_MAX: usize = 65_536;
 
 /// A read that waits to be confirmed.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct PendingRead {
     pub(crate) deadline: Instant,
     pub(crate) done: oneshot::Sender<Result<Timestamp, Error>>,
 }
 
 /// Runs until the node is dropped.
-pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Reading>) {
+pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<PendingRead>) {
     let mut waiting = Vec::new();
     loop {
-        if waiting.is_empty() && inbox.recv_many(&mut waiting, SHARED_MAX).await == 0 {
+        if waiting.is_empty() && inbox.recv_many(&mut waiting, BATCH_LEN_MAX).await == 0 {
             return;
         }
         while let Ok(more) = inbox.try_recv() {
@@ -45,68 +45,68 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Reading
         }
         // Those who come meanwhile share the next question.
         let mut later = Vec::new();
-        let mut question = pin!(ask(&shared));
+        let mut request = pin!(confirm(&shared));
         let at = loop {
-            match timeout(TICK, &mut question).await {
+            match timeout(DEADLINE_INTERVAL, &mut request).await {
                 Ok(at) => break at,
                 Err(_elapsed) => {
-                    while later.len() < SHARED_MAX
+                    while later.len() < BATCH_LEN_MAX
                         && let Ok(more) = inbox.try_recv()
                     {
                         later.push(more);
                     }
-                    refuse_late(&mut waiting);
-                    refuse_late(&mut later);
+                    fail_expired(&mut waiting);
+                    fail_expired(&mut later);
                 }
             }
         };
         if let Some(at) = at {
-            for reading in waiting.drain(..) {
+            for read in waiting.drain(..) {
                 // A caller that went away needs no answer.
-                let _gone = reading.done.send(Ok(at));
+                let _gone = read.done.send(Ok(at));
             }
         }
         waiting.append(&mut later);
         if at.is_none() {
-            refuse_late(&mut waiting);
-            sleep(PAUSE).await;
+            fail_expired(&mut waiting);
+            sleep(RETRY_DELAY).await;
         }
     }
 }
 
 /// Tells those whose time is up.
-fn refuse_late(waiting: &mut Vec<Reading>) {
+fn fail_expired(waiting: &mut Vec<PendingRead>) {
     let now = Instant::now();
-    for late in waiting.extract_if(.., |reading| reading.deadline <= now) {
+    for late in waiting.extract_if(.., |read| read.deadline <= now) {
         // A caller that went away needs no answer.
         let _gone = late.done.send(Err(Error::TryAgain));
     }
 }
 
 /// Asks the leader how far the state must be, and waits until it is. Gives the leader's clock.
-async fn ask(shared: &Requests) -> Option<Timestamp> {
+async fn confirm(shared: &Requests) -> Option<Timestamp> {
     let (leader, placement) = shared.observers.leader()?;
-    let question = async {
+    let request = async {
         if leader == shared.replica.node {
             return Some(read_index::answer(shared, leader, None).await);
         }
         let peer = shared.replica.links.peer(leader, &placement);
         let call = Call::ReadIndex { node: shared.replica.node, vote: shared.given_vote() };
-        shared.replica.links.call(&peer, &call, QUESTION_MAX).await.ok()
+        shared.replica.links.call(&peer, &call, REQUEST_TIMEOUT).await.ok()
     };
-    let answered = tokio::select! {
-        answered = timeout(QUESTION_MAX, question) => answered.ok()??,
+    let reply = tokio::select! {
+        reply = timeout(REQUEST_TIMEOUT, request) => reply.ok()??,
         // The one that was asked leads no longer, and may not even live.
-        () = shared.observers.other_leader(leader) => return None,
+        () = shared.observers.leader_changed(leader) => return None,
     };
-    let Answer::ReadIndex { index, at } = answered else {
+    let Answer::ReadIndex { index, at } = reply else {
         return None;
     };
-    if index < shared.replica.state.long.unasked() {
+    if index < shared.replica.state.long.replayed() {
         return None;
     }
     let mut applied = shared.replica.state.applied();
     let reached = applied.wait_for(|applied| *applied >= index);
-    timeout(QUESTION_MAX, reached).await.ok()?.ok()?;
+    timeout(REQUEST_TIMEOUT, reached).await.ok()?.ok()?;
     Some(at)
 }

@@ -17,9 +17,9 @@ use crate::ids::{NodeId, Placement, SessionId};
 use crate::time::beat;
 
 /// How often a leader looks at least whether something is due.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long it waits at least before it looks again, so that keys that are due one after another go together.
-const TOGETHER: Duration = Duration::from_millis(20);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 impl Requests {
     /// Renews a session, if this node leads and knows it.
@@ -28,13 +28,13 @@ impl Requests {
         if !self.replica.is_leader() {
             return not_leader();
         }
-        self.session_clocks.hear(session);
+        self.session_clocks.touch(session);
         // Before the look at the state: a leader that was just elected, or that a follower is ahead of, may have yet to apply what
         // opened the session.
-        let knows_all = self.replica.has_applied_own()
+        let is_caught_up = self.replica.has_applied_term()
             && self.replica.state.applied_index() >= self.replica.links.committed();
         let is_open = self.replica.state.is_open(session);
-        match (is_open, knows_all) {
+        match (is_open, is_caught_up) {
             (true, _) => Answer::Done,
             (false, true) => Answer::NoSession,
             (false, false) => not_leader(),
@@ -65,25 +65,25 @@ impl Requests {
 
 /// The task that does what is due while this node leads. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
-    let (mut pause, mut compaction) = (TOGETHER, Compaction::default());
+    let (mut pause, mut compaction) = (POLL_INTERVAL_MIN, Compaction::default());
     loop {
-        if pause < LOOK { sleep(pause) } else { beat::next(LOOK) }.await;
-        pause = LOOK;
+        if pause < POLL_INTERVAL { sleep(pause) } else { beat::next(POLL_INTERVAL) }.await;
+        pause = POLL_INTERVAL;
         compaction.trim_log(&shared.observers).await;
-        shared.rest();
+        shared.drop_idle_fork();
         if !shared.replica.is_leader() {
             shared.session_clocks.step_down();
             continue;
         }
-        let silent = shared.session_clocks.silent(&shared.replica);
+        let silent = shared.session_clocks.timed_out(&shared.replica);
         // Without a quorum nothing can be ended.
-        if !shared.observers.is_led() {
+        if !shared.observers.has_live_leader() {
             continue;
         }
         for session in silent {
             // It may have spoken while another one was ended.
-            let heard = shared.session_clocks.heard(session);
-            if heard.is_some_and(|heard| heard > shared.replica.timing().session_timeout) {
+            let idle = shared.session_clocks.idle_time(session);
+            if idle.is_some_and(|idle| idle > shared.replica.timing().session_timeout) {
                 end_session(&shared, session).await;
             }
         }
@@ -93,7 +93,7 @@ pub(crate) async fn run(shared: Arc<Requests>) {
         }
         if let Some(due) = due() {
             let left = due.as_millis().saturating_sub(shared.replica.state.time.now().as_millis());
-            pause = Duration::from_millis(left).clamp(TOGETHER, LOOK);
+            pause = Duration::from_millis(left).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL);
         }
     }
 }
@@ -111,7 +111,7 @@ pub(crate) async fn keep_session(shared: Arc<Requests>) {
     let mut ticks = shared.replica.ticker(|timing| timing.session_timeout / 4);
     loop {
         ticks.tick().await;
-        let every = shared.replica.timing().session_timeout / 4;
+        let interval = shared.replica.timing().session_timeout / 4;
         let (Some(session), Some((leader, placement))) =
             (shared.replica.state.pending.known_session(), shared.observers.leader())
         else {
@@ -122,10 +122,10 @@ pub(crate) async fn keep_session(shared: Arc<Requests>) {
             Ok(shared.renew_session(session))
         } else {
             let peer = shared.replica.links.peer(leader, &placement);
-            shared.replica.links.call(&peer, &Call::Renew { session }, every).await
+            shared.replica.links.call(&peer, &Call::Renew { session }, interval).await
         };
         if matches!(answer, Ok(Answer::Done | Answer::NoSession)) {
-            *shared.renewed.lock() = Instant::now();
+            *shared.last_renewal.lock() = Instant::now();
         }
         if matches!(answer, Ok(Answer::NoSession)) {
             shared.replica.state.pending.lose_session(session);

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::ahead::Order;
 use super::eviction::Evictions;
 use super::features::Features;
 use super::index_queue::IndexQueue;
 use super::session_clocks::SessionClocks;
+use super::speculative::Sequencer;
 use crate::command::Action;
 use crate::consensus::observers::shared::Observers;
 use crate::consensus::replica::shared::Replica;
@@ -28,11 +28,11 @@ pub(crate) struct Requests {
     pub(crate) session_clocks: SessionClocks,
     pub(crate) clients: Clients,
     pub(crate) read_indexes: IndexQueue,
-    pub(crate) order: Order,
+    pub(crate) order: Sequencer,
     pub(crate) features: Features,
     pub(crate) evictions: Mutex<Evictions>,
     /// When a leader last answered about this node's session, or it was opened.
-    pub(crate) renewed: Mutex<Instant>,
+    pub(crate) last_renewal: Mutex<Instant>,
     /// The session and serial of the last forwarded batch that could not be read, if even those could.
     pub(crate) unreadable_batch: Mutex<Option<Option<(SessionId, u64)>>>,
     /// The most bytes of one submission.

@@ -16,16 +16,16 @@ use crate::command::users::Caller;
 use crate::command::{BoundCommand, Command, Level, Operation, Reply, Request};
 use crate::consensus::error::Error;
 use crate::consensus::session::batch::Submission;
-use crate::consensus::session::receipts::Settling;
+use crate::consensus::session::receipts::ReceiptReport;
 
 /// How many clients are released in one step.
-const RELEASED_TOGETHER_MAX: usize = 1024;
+const RELEASE_BATCH_LEN: usize = 1024;
 /// How often a pop takes along what is confirmed: together it costs less.
-const GATHER: Duration = Duration::from_millis(2);
+const PIGGYBACK_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a confirmation waits for a pop that takes it along.
-const ALONE: Duration = Duration::from_millis(5);
+const CONFIRM_DELAY: Duration = Duration::from_millis(5);
 /// How long a request that failed waits before it is tried again.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Submits requests that take effect in their order, next to each other, and gives their replies. A request above the feature level
 /// raises it first, or gets an error and enters no batch.
@@ -39,18 +39,18 @@ pub(crate) async fn submit(
     if needed == Level::V0_2 || needed <= shared.replica.state.level() {
         return enqueue(shared, submissions, requests, deadline).await;
     }
-    let Err(refusal) = Box::pin(shared.require(needed, deadline)).await? else {
+    let Err(refusal) = Box::pin(shared.require_level(needed, deadline)).await? else {
         return enqueue(shared, submissions, requests, deadline).await;
     };
     let level = shared.replica.state.level();
-    let are_taken: Vec<_> = requests.iter().map(|request| request.level() <= level).collect();
+    let accepted: Vec<_> = requests.iter().map(|request| request.level() <= level).collect();
     requests.retain(|request| request.level() <= level);
     let mut replies = Vec::new().into_iter();
     if !requests.is_empty() {
         replies = enqueue(shared, submissions, requests, deadline).await?.into_iter();
     }
-    let reply = |is_taken| if is_taken { replies.next() } else { Some(refusal.clone().into()) };
-    are_taken.into_iter().map(reply).collect::<Option<_>>().ok_or(Error::Unknown)
+    let reply = |is_sent| if is_sent { replies.next() } else { Some(refusal.clone().into()) };
+    accepted.into_iter().map(reply).collect::<Option<_>>().ok_or(Error::Unknown)
 }
 
 async fn enqueue(
@@ -65,8 +65,8 @@ async fn enqueue(
         return Err(Error::TooLarge { size: bytes, limit: shared.submission_max });
     }
     let submission = Submission { requests, bytes, deadline, done };
-    let space = timeout_at(deadline, submissions.send(submission)).await;
-    space.map_err(|_| Error::TryAgain)?.map_err(|_| Error::Stopped)?;
+    let queued = timeout_at(deadline, submissions.send(submission)).await;
+    queued.map_err(|_| Error::TryAgain)?.map_err(|_| Error::Stopped)?;
     // It may stand in the leader's log, though this node has stopped.
     replies.await.map_err(|_| Error::Unknown)?
 }
@@ -74,7 +74,7 @@ async fn enqueue(
 /// Submits the release of clients that have ended until it is done. Runs until the node is dropped.
 pub(crate) async fn release_clients(shared: Arc<Requests>, submissions: mpsc::Sender<Submission>) {
     loop {
-        let ended = shared.clients.ended(RELEASED_TOGETHER_MAX).await;
+        let ended = shared.clients.ended(RELEASE_BATCH_LEN).await;
         let requests = ended.iter().map(|client| release(*client)).collect();
         // What the session has taken with it is gone as well; a release of nothing does nothing.
         let deadline = Instant::now() + shared.replica.config.request_timeout;
@@ -83,7 +83,7 @@ pub(crate) async fn release_clients(shared: Arc<Requests>, submissions: mpsc::Se
             Err(Error::Stopped) => return,
             Err(error) => {
                 tracing::debug!(%error, clients = ended.len(), "not released yet");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -100,14 +100,14 @@ pub(crate) async fn claim(
     caller: Option<&Caller>,
     operation: Operation,
 ) -> Result<Reply, Error> {
-    let settling = shared.replica.state.pending.receipts.begin(GATHER);
-    let mut requests: Vec<_> = settling.iter().map(Settling::request).collect();
+    let report = shared.replica.state.pending.receipts.start_report(PIGGYBACK_INTERVAL);
+    let mut requests: Vec<_> = report.iter().map(ReceiptReport::request).collect();
     requests.extend(caller.map(|caller| caller.guard(1)));
     requests.push(Request::One(operation));
     let deadline = Instant::now() + shared.replica.config.request_timeout;
     let mut replies = submit(shared, submissions, requests, deadline).await?;
-    if let Some(settling) = settling {
-        settling.done();
+    if let Some(report) = report {
+        report.done();
     }
     replies.pop().ok_or(Error::Unknown)
 }
@@ -118,18 +118,18 @@ pub(crate) async fn settle_receipts(shared: Arc<Requests>, submissions: mpsc::Se
     loop {
         // What was abandoned may be wanted by others.
         if !receipts.changed().await {
-            tokio::time::sleep(ALONE).await;
+            tokio::time::sleep(CONFIRM_DELAY).await;
         }
-        while let Some(settling) = receipts.begin(Duration::ZERO) {
+        while let Some(report) = receipts.start_report(Duration::ZERO) {
             let (requests, deadline) =
-                (vec![settling.request()], Instant::now() + shared.replica.config.request_timeout);
+                (vec![report.request()], Instant::now() + shared.replica.config.request_timeout);
             match submit(&shared, &submissions, requests, deadline).await {
-                Ok(_) => settling.done(),
+                Ok(_) => report.done(),
                 Err(Error::Stopped) => return,
                 Err(error) => {
                     tracing::debug!(%error, "what clients took is not settled yet");
-                    drop(settling);
-                    tokio::time::sleep(RETRY).await;
+                    drop(report);
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
         }

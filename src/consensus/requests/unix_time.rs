@@ -13,52 +13,56 @@ use tokio::time::timeout;
 
 use super::shared::Requests;
 use crate::command::Action;
-use crate::consensus::replica::cluster_time::{AGREED, News};
+use crate::consensus::replica::cluster_time::{CLOCK_TOLERANCE, Drift};
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::NodeId;
-use crate::time::{UNNOTICED, UnixOffset, beat};
+use crate::time::{DRIFT_TOLERANCE, UnixOffset, beat};
 
 /// How often a leader looks at its wall clock when nothing is asked of it.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After how many looks it asks the voters though its clock agrees with the log: both may be wrong.
-const LOOKS_PER_QUESTION: u32 = 100;
+const POLLS_PER_SURVEY: u32 = 100;
 /// How long a voter may take to tell its time.
-const ANSWER_MAX: Duration = Duration::from_millis(200);
+const CALL_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the entry may take before the caller goes on without it.
-const ENTRY_MAX: Duration = Duration::from_millis(500);
+const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The task that looks at the clock while this node leads. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
-    let mut looks = beat::every(LOOK);
+    let mut ticks = beat::every(POLL_INTERVAL);
     let mut count = 0u32;
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         if !shared.replica.is_leader() {
             count = 0;
             continue;
         }
         count = count.wrapping_add(1);
-        if count.is_multiple_of(LOOKS_PER_QUESTION) {
+        if count.is_multiple_of(POLLS_PER_SURVEY) {
             shared.compare_clocks().await;
         } else {
-            shared.settle_unix_time().await;
+            shared.sync_unix_time().await;
         }
     }
 }
 
 /// Chooses among what wall clocks say: that which most agree with. What the log says counts as half a clock, and the leader's is
 /// taken before the others' where as many agree.
-fn chosen(own: UnixOffset, held: Option<UnixOffset>, others: &[UnixOffset]) -> UnixOffset {
-    let agree = |one: UnixOffset, other: UnixOffset| one.distance(other) <= AGREED;
+fn majority_offset(
+    local: UnixOffset,
+    logged: Option<UnixOffset>,
+    others: &[UnixOffset],
+) -> UnixOffset {
+    let agree = |one: UnixOffset, other: UnixOffset| one.distance(other) <= CLOCK_TOLERANCE;
     let weight = |one: UnixOffset| {
-        let clocks = std::iter::once(&own).chain(others).filter(|other| agree(one, **other));
+        let clocks = std::iter::once(&local).chain(others).filter(|other| agree(one, **other));
         clocks
             .count()
             .saturating_mul(2)
-            .saturating_add(usize::from(held.is_some_and(|held| agree(one, held))))
+            .saturating_add(usize::from(logged.is_some_and(|logged| agree(one, logged))))
     };
-    let mut best = (own, weight(own));
-    for one in held.into_iter().chain(others.iter().copied()) {
+    let mut best = (local, weight(local));
+    for one in logged.into_iter().chain(others.iter().copied()) {
         if weight(one) > best.1 {
             best = (one, weight(one));
         }
@@ -69,47 +73,47 @@ fn chosen(own: UnixOffset, held: Option<UnixOffset>, others: &[UnixOffset]) -> U
 impl Requests {
     /// Sees to it that the log has Unix time as the wall clock has it now, if this node leads. Costs a look at the clocks, and
     /// an entry when one was set.
-    pub(crate) async fn settle_unix_time(&self) {
-        if self.replica.state.time.news() == News::None || !self.replica.is_leader() {
+    pub(crate) async fn sync_unix_time(&self) {
+        if self.replica.state.time.drift() == Drift::None || !self.replica.is_leader() {
             return;
         }
         // One for all who see it, so that whatever waits here is stamped behind the entry.
-        let _turn = self.replica.state.time.turn.lock().await;
-        match self.replica.state.time.news() {
-            News::None => {}
-            News::Moved(offset) => self.tell_unix_time(offset).await,
-            News::Doubtful(own) => self.agree_on_unix_time(own).await,
+        let _guard = self.replica.state.time.update_lock.lock().await;
+        match self.replica.state.time.drift() {
+            Drift::None => {}
+            Drift::Small(offset) => self.propose_unix_time(offset).await,
+            Drift::Large(local) => self.agree_on_unix_time(local).await,
         }
     }
 
     /// Asks the voters whether this leader's wall clock is right.
     async fn compare_clocks(&self) {
-        let _turn = self.replica.state.time.turn.lock().await;
-        if let Some(own) = self.replica.state.time.measured() {
-            self.agree_on_unix_time(own).await;
+        let _guard = self.replica.state.time.update_lock.lock().await;
+        if let Some(local) = self.replica.state.time.wall_offset() {
+            self.agree_on_unix_time(local).await;
         }
     }
 
-    async fn agree_on_unix_time(&self, own: UnixOffset) {
+    async fn agree_on_unix_time(&self, local: UnixOffset) {
         let others = self.clocks_of_voters().await;
-        let held = self.replica.state.with(crate::keyspace::Keyspace::offset);
-        let agreed = chosen(own, held, &others);
-        if self.replica.state.time.agree(own, agreed) {
-            let off = own.distance(agreed);
+        let logged = self.replica.state.with(crate::keyspace::Keyspace::offset);
+        let agreed = majority_offset(local, logged, &others);
+        if self.replica.state.time.record_skew(local, agreed) {
+            let off = local.distance(agreed);
             tracing::warn!(
                 ?off,
                 "how far the wall clock of this leader is from that of most voters"
             );
         }
-        if held.is_none_or(|held| held.distance(agreed) > UNNOTICED) {
-            self.tell_unix_time(agreed).await;
+        if logged.is_none_or(|logged| logged.distance(agreed) > DRIFT_TOLERANCE) {
+            self.propose_unix_time(agreed).await;
         }
     }
 
-    async fn tell_unix_time(&self, offset: UnixOffset) {
+    async fn propose_unix_time(&self, offset: UnixOffset) {
         tracing::debug!(offset = offset.as_millis(), "telling the log of Unix time");
         // Without a majority there is none; the next look tries again.
-        let _late = timeout(ENTRY_MAX, self.propose(Action::SetUnixTime { offset })).await;
+        let _late = timeout(PROPOSE_TIMEOUT, self.propose(Action::SetUnixTime { offset })).await;
     }
 
     /// What the wall clocks of the other voters say against the cluster's time, as far as they answer.
@@ -120,16 +124,16 @@ impl Requests {
 
     async fn clock_of(&self, voter: NodeId) -> Option<UnixOffset> {
         let peer = self.replica.links.peer(voter, &self.observers.placement_of(voter)?);
-        let asked = self.replica.state.time.now();
-        let told = self
+        let sent_at = self.replica.state.time.now();
+        let reply = self
             .replica
             .links
-            .call(&peer, &Call::Clock, ANSWER_MAX + self.replica.links.peers.round_trip(voter))
+            .call(&peer, &Call::Clock, CALL_TIMEOUT + self.replica.links.peers.round_trip(voter))
             .await
             .ok()?;
-        let Answer::Clock { unix } = told else { return None };
-        let passed = self.replica.state.time.now().since(asked);
-        Some(UnixOffset::between(unix, asked.saturating_add(passed / 2)))
+        let Answer::Clock { unix } = reply else { return None };
+        let round_trip = self.replica.state.time.now().since(sent_at);
+        Some(UnixOffset::between(unix, sent_at.saturating_add(round_trip / 2)))
     }
 }
 
@@ -140,15 +144,15 @@ mod tests {
     const HOUR: i64 = 3_600_000;
 
     #[track_caller]
-    fn check(own: i64, held: Option<i64>, others: &[i64], expected: i64) {
+    fn check(local: i64, logged: Option<i64>, others: &[i64], expected: i64) {
         let others: Vec<_> = others.iter().copied().map(UnixOffset::from_millis).collect();
-        let held = held.map(UnixOffset::from_millis);
-        let found = chosen(UnixOffset::from_millis(own), held, &others);
-        assert_eq!(found, UnixOffset::from_millis(expected));
+        let logged = logged.map(UnixOffset::from_millis);
+        let actual = majority_offset(UnixOffset::from_millis(local), logged, &others);
+        assert_eq!(actual, UnixOffset::from_millis(expected));
     }
 
     #[test]
-    fn a_clock_alone_is_right() {
+    fn a_sole_voter_trusts_its_clock() {
         check(HOUR, None, &[], HOUR);
         check(HOUR, Some(0), &[], HOUR);
     }
@@ -169,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_clocks_the_log_decides() {
+    fn the_log_breaks_a_tie_between_two_clocks() {
         check(HOUR, Some(HOUR), &[0], HOUR);
         check(HOUR, Some(0), &[0], 0);
         check(HOUR, Some(5 * HOUR), &[0], HOUR);

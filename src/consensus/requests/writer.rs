@@ -18,40 +18,40 @@ use super::propose;
 use super::shared::Requests;
 use crate::codec;
 use crate::consensus::error::Error;
-use crate::consensus::replica::long::LONG;
+use crate::consensus::replica::long_entry::LONG_EFFORT;
 use crate::consensus::replica::raft::ServerMetrics;
-use crate::consensus::replica::wire::{Answer, Call, Forwarded, Rejected};
-use crate::consensus::session::batch::{Outgoing, Submission};
+use crate::consensus::replica::wire::{Answer, BatchRejection, Call, ForwardedBatch};
+use crate::consensus::session::batch::{OutgoingBatch, Submission};
 use crate::ids::{NodeId, Placement};
 use crate::time::{beat, until};
 use crate::transport::{Class, Peer};
 
 /// How often deadlines are looked at and a missing session or way is sought.
-const TICK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the leader is looked at while nothing is asked of it.
-const CALM: Duration = Duration::from_millis(200);
+const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 /// After how long a way that has ended is sought anew: at first, twice as long each time after, at most a tick. A leader
 /// that has just been elected refuses until a majority has answered it.
-const RETRY: Duration = Duration::from_millis(1);
+const BACKOFF_MIN: Duration = Duration::from_millis(1);
 /// How long an attempt to open a session may take.
-const OPEN_MAX: Duration = Duration::from_millis(500);
+const OPEN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Under load, a small batch waits so long for the end of those under way. Each entry costs as much as some dozen requests in it.
 const LINGER: Duration = Duration::from_millis(2);
 /// A batch of so many requests is not small.
-const ENOUGH: usize = 128;
+const FULL_BATCH_LEN: usize = 128;
 
 /// The open way to a leader. Ends by itself when the leader takes no more.
 #[derive(Debug)]
 struct LeaderStream {
     leader: NodeId,
-    outbox: mpsc::Sender<Forwarded>,
+    outbox: mpsc::Sender<ForwardedBatch>,
     /// Gives the serial from which on nothing is in the leader's log, if that is certain.
-    end: JoinHandle<Option<u64>>,
+    task: JoinHandle<Option<u64>>,
 }
 
 impl Drop for LeaderStream {
     fn drop(&mut self) {
-        self.end.abort();
+        self.task.abort();
     }
 }
 
@@ -59,10 +59,10 @@ impl Drop for LeaderStream {
 pub(crate) struct Writer {
     shared: Arc<Requests>,
     queue: mpsc::Receiver<Submission>,
-    held: VecDeque<Submission>,
-    way: Option<LeaderStream>,
-    opening: Option<JoinHandle<()>>,
-    retry: Duration,
+    backlog: VecDeque<Submission>,
+    stream: Option<LeaderStream>,
+    open_task: Option<JoinHandle<()>>,
+    backoff: Duration,
     /// Whether the last batch had several callers.
     was_shared: bool,
     /// Until when the next batch waits for more callers.
@@ -74,10 +74,10 @@ impl Writer {
         Self {
             shared,
             queue,
-            held: VecDeque::new(),
-            way: None,
-            opening: None,
-            retry: RETRY,
+            backlog: VecDeque::new(),
+            stream: None,
+            open_task: None,
+            backoff: BACKOFF_MIN,
             was_shared: false,
             linger_until: None,
         }
@@ -85,46 +85,46 @@ impl Writer {
 
     /// Runs until the node is dropped.
     pub(crate) async fn run(mut self) {
-        self.shared.replica.state.pending.begin_session(self.shared.replica.draw());
-        let mut ticks = tokio::time::interval(TICK);
+        self.shared.replica.state.pending.begin_session(self.shared.replica.random_u64());
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut calm = beat::every(CALM);
+        let mut idle_ticks = beat::every(IDLE_INTERVAL);
         let shared = Arc::clone(&self.shared);
         let mut incoming = Vec::new();
-        let mut leaders = Some(shared.replica.raft().server_metrics());
+        let mut metrics = Some(shared.replica.raft().server_metrics());
         loop {
-            let space = shared.replica.config.queue_max.saturating_sub(self.held.len());
-            let is_calm = self.is_calm();
+            let space = shared.replica.config.queue_max.saturating_sub(self.backlog.len());
+            let is_idle = self.is_idle();
             tokio::select! {
-                () = shared.replica.state.pending.changed.notified() => self.retry = RETRY,
-                goes_on = another(&mut leaders) => {
-                    if !goes_on {
+                () = shared.replica.state.pending.changed.notified() => self.backoff = BACKOFF_MIN,
+                is_running = metrics_changed(&mut metrics) => {
+                    if !is_running {
                         // The next tick asks the engine that has taken this one's place.
-                        leaders = None;
+                        metrics = None;
                     }
-                    self.retry = RETRY;
-                    self.look_after();
+                    self.backoff = BACKOFF_MIN;
+                    self.maintain();
                 }
-                refused_from = end_of(&mut self.way) => {
-                    shared.replica.state.pending.end_way(refused_from);
-                    self.way = None;
+                refused_from = stream_closed(&mut self.stream) => {
+                    shared.replica.state.pending.stream_closed(refused_from);
+                    self.stream = None;
                     // A tick seeks a leader again: an immediate retry would spin while there is none.
-                    ticks.reset_after(self.retry);
-                    self.retry = self.retry.saturating_mul(2).min(TICK);
+                    ticks.reset_after(self.backoff);
+                    self.backoff = self.backoff.saturating_mul(2).min(POLL_INTERVAL);
                     continue;
                 }
                 count = self.queue.recv_many(&mut incoming, space), if space > 0 => {
                     if count == 0 {
                         return;
                     }
-                    self.held.extend(incoming.drain(..));
+                    self.backlog.extend(incoming.drain(..));
                 }
                 () = until(self.linger_until) => {}
-                _ = tick(&mut ticks, &mut calm, is_calm) => {
-                    if leaders.is_none() {
-                        leaders = Some(shared.replica.raft().server_metrics());
+                _ = tick(&mut ticks, &mut idle_ticks, is_idle) => {
+                    if metrics.is_none() {
+                        metrics = Some(shared.replica.raft().server_metrics());
                     }
-                    self.look_after();
+                    self.maintain();
                 }
             }
             self.gather().await;
@@ -134,51 +134,51 @@ impl Writer {
 
     /// Under load, lets all callers run that are ready, so that they share an entry. The runtime runs this task right after the first.
     async fn gather(&mut self) {
-        let under_way = self.shared.replica.state.pending.len();
-        let is_busy = under_way > 0 || self.was_shared;
+        let in_flight = self.shared.replica.state.pending.len();
+        let is_busy = in_flight > 0 || self.was_shared;
         let config = &self.shared.replica.config;
-        if is_busy && !self.held.is_empty() && under_way < config.batches_in_flight_max {
+        if is_busy && !self.backlog.is_empty() && in_flight < config.batches_in_flight_max {
             tokio::task::yield_now().await;
-            while self.held.len() < config.queue_max
+            while self.backlog.len() < config.queue_max
                 && let Ok(submission) = self.queue.try_recv()
             {
-                self.held.push_back(submission);
+                self.backlog.push_back(submission);
             }
         }
     }
 
     /// Tells whether no request waits, and the writer is either ready for the next one or has no cluster yet.
-    fn is_calm(&self) -> bool {
+    fn is_idle(&self) -> bool {
         let replica = &self.shared.replica;
-        let is_settled = match self.way {
+        let is_settled = match self.stream {
             Some(_) => replica.state.pending.is_idle(),
             None => !replica.links.formation().is_some() && replica.state.pending.len() == 0,
         };
-        is_settled && self.held.is_empty()
+        is_settled && self.backlog.is_empty()
     }
 
     /// Sees to it that there is a session and a way to the present leader, and that no caller waits
     /// beyond its deadline.
-    fn look_after(&mut self) {
+    fn maintain(&mut self) {
         let shared = Arc::clone(&self.shared);
         let pending = &shared.replica.state.pending;
         let now = Instant::now();
         pending.expire(now);
         let is_late = |submission: &Submission| submission.deadline <= now;
-        if self.held.iter().any(is_late) {
-            for submission in std::mem::take(&mut self.held) {
+        if self.backlog.iter().any(is_late) {
+            for submission in std::mem::take(&mut self.backlog) {
                 if is_late(&submission) {
                     // A caller that went away needs no answer.
                     let _gone = submission.done.send(Err(Error::TryAgain));
                 } else {
-                    self.held.push_back(submission);
+                    self.backlog.push_back(submission);
                 }
             }
         }
         if pending.is_session_lost() {
             tracing::warn!("this node's session has ended; opening another");
-            self.end_way();
-            pending.begin_session(shared.replica.draw());
+            self.close_stream();
+            pending.begin_session(shared.replica.random_u64());
         }
         let Some((leader, placement)) = shared.observers.leader() else {
             return;
@@ -187,18 +187,18 @@ impl Writer {
             self.open_session(leader, &placement);
             return;
         }
-        if self.way.as_ref().is_some_and(|way| way.leader != leader) {
-            self.end_way();
+        if self.stream.as_ref().is_some_and(|stream| stream.leader != leader) {
+            self.close_stream();
         }
-        if self.way.is_none() {
-            self.way = Some(open_way(&shared, leader, &placement));
-            self.send_all(pending.all());
+        if self.stream.is_none() {
+            self.stream = Some(open_stream(&shared, leader, &placement));
+            self.send_all(pending.resend_all());
         }
     }
 
-    fn end_way(&mut self) {
-        if self.way.take().is_some() {
-            self.shared.replica.state.pending.end_way(None);
+    fn close_stream(&mut self) {
+        if self.stream.take().is_some() {
+            self.shared.replica.state.pending.stream_closed(None);
         }
     }
 
@@ -208,19 +208,19 @@ impl Writer {
         if pending.known_session().is_some() || pending.is_retired() {
             return;
         }
-        if self.opening.as_ref().is_some_and(|opening| !opening.is_finished()) {
+        if self.open_task.as_ref().is_some_and(|opening| !opening.is_finished()) {
             return;
         }
         let shared = Arc::clone(&self.shared);
         let peer = shared.replica.links.peer(leader, placement);
         let nonce = shared.replica.state.pending.nonce();
-        self.opening = Some(tokio::spawn(async move {
+        self.open_task = Some(tokio::spawn(async move {
             let (node, placement) = (shared.replica.node, shared.replica.placement.clone());
             let opened = if leader == node {
                 shared.open_session(nonce, node, placement).await
             } else {
                 let call = Call::Open { nonce, node, placement };
-                match shared.replica.links.call(&peer, &call, OPEN_MAX).await {
+                match shared.replica.links.call(&peer, &call, OPEN_TIMEOUT).await {
                     Ok(answer) => answer,
                     Err(error) => Answer::Refused { reason: error.to_string() },
                 }
@@ -238,16 +238,16 @@ impl Writer {
         let shared = Arc::clone(&self.shared);
         let (pending, config) = (&shared.replica.state.pending, &shared.replica.config);
         if pending.take_resend() {
-            self.send_all(pending.all());
+            self.send_all(pending.resend_all());
         }
         let mut lingered = self.linger_until.take();
-        while self.way.is_some()
-            && !self.held.is_empty()
+        while self.stream.is_some()
+            && !self.backlog.is_empty()
             && pending.session().is_some()
             && pending.len() < config.batches_in_flight_max
         {
             let deadline = lingered.take();
-            if self.gains_by_waiting() {
+            if self.should_linger() {
                 let now = Instant::now();
                 self.linger_until = Some(deadline.unwrap_or(now + LINGER)).filter(|at| *at > now);
                 if self.linger_until.is_some() {
@@ -262,15 +262,15 @@ impl Writer {
     }
 
     /// Tells whether several callers are under way, and what is held would be a small batch.
-    fn gains_by_waiting(&self) -> bool {
-        let (under_way, config) =
+    fn should_linger(&self) -> bool {
+        let (in_flight, config) =
             (self.shared.replica.state.pending.len(), &self.shared.replica.config);
-        let first = self.held.iter().take(ENOUGH);
-        let requests: usize = first.clone().map(|held| held.requests.len()).sum();
-        let bytes: u64 = first.map(|held| held.bytes as u64).sum();
-        let is_small = requests < ENOUGH.min(config.batch_requests_max)
+        let first = self.backlog.iter().take(FULL_BATCH_LEN);
+        let requests: usize = first.clone().map(|it| it.requests.len()).sum();
+        let bytes: u64 = first.map(|it| it.bytes as u64).sum();
+        let is_small = requests < FULL_BATCH_LEN.min(config.batch_requests_max)
             && bytes < config.batch_bytes_max.as_u64() / 16;
-        is_small && (under_way > 1 || under_way == 1 && self.was_shared)
+        is_small && (in_flight > 1 || in_flight == 1 && self.was_shared)
     }
 
     fn next_batch(&mut self) -> Vec<Submission> {
@@ -278,12 +278,12 @@ impl Writer {
         let bytes_max = usize::try_from(config.batch_bytes_max.as_u64()).unwrap_or(usize::MAX);
         let (mut requests, mut bytes, mut batch) = (0usize, 0usize, Vec::new());
         let mut effort = 0usize;
-        while let Some(next) = self.held.pop_front_if(|next| {
+        while let Some(next) = self.backlog.pop_front_if(|next| {
             // What is much work together would keep others from reading.
-            effort = effort.saturating_add(self.shared.replica.state.efforts(&next.requests));
+            effort = effort.saturating_add(self.shared.replica.state.effort_of(&next.requests));
             let fits = requests.saturating_add(next.requests.len()) <= config.batch_requests_max
                 && bytes.saturating_add(next.bytes) <= bytes_max
-                && effort < LONG;
+                && effort < LONG_EFFORT;
             batch.is_empty() || fits
         }) {
             requests = requests.saturating_add(next.requests.len());
@@ -293,63 +293,64 @@ impl Writer {
         batch
     }
 
-    fn send_all(&mut self, all: Vec<Outgoing>) {
-        let Some(way) = &self.way else {
+    fn send_all(&mut self, all: Vec<OutgoingBatch>) {
+        let Some(stream) = &self.stream else {
             return;
         };
-        for Outgoing { session, serial, acknowledged, requests } in all {
-            let forwarded = Forwarded { session, serial, acknowledged, requests };
-            match way.outbox.try_send(forwarded) {
+        for OutgoingBatch { session, serial, acknowledged, requests } in all {
+            let forwarded = ForwardedBatch { session, serial, acknowledged, requests };
+            match stream.outbox.try_send(forwarded) {
                 Ok(()) => {}
                 // A way that ended says so by its own end.
                 Err(TrySendError::Closed(_)) => return,
                 // It stands still. Another may not.
-                Err(TrySendError::Full(_)) => return self.end_way(),
+                Err(TrySendError::Full(_)) => return self.close_stream(),
             }
         }
     }
 }
 
-async fn tick(ticks: &mut Interval, calm: &mut Interval, is_calm: bool) -> Instant {
-    if is_calm { calm.tick().await } else { ticks.tick().await }
+async fn tick(ticks: &mut Interval, idle_ticks: &mut Interval, is_idle: bool) -> Instant {
+    if is_idle { idle_ticks.tick().await } else { ticks.tick().await }
 }
 
 /// Waits until the engine knows of another leader, or of another state of its own; false when it has stopped.
-async fn another(leaders: &mut Option<ServerMetrics>) -> bool {
-    match leaders {
-        Some(leaders) => leaders.changed().await.is_ok(),
+async fn metrics_changed(metrics: &mut Option<ServerMetrics>) -> bool {
+    match metrics {
+        Some(metrics) => metrics.changed().await.is_ok(),
         None => std::future::pending().await,
     }
 }
 
-async fn end_of(way: &mut Option<LeaderStream>) -> Option<u64> {
-    match way {
-        Some(way) => (&mut way.end).await.unwrap_or(None),
+async fn stream_closed(stream: &mut Option<LeaderStream>) -> Option<u64> {
+    match stream {
+        Some(stream) => (&mut stream.task).await.unwrap_or(None),
         None => std::future::pending().await,
     }
 }
 
-fn open_way(shared: &Arc<Requests>, leader: NodeId, placement: &Placement) -> LeaderStream {
-    let least = shared.replica.state.pending.len();
-    let most = shared.replica.config.batches_in_flight_max.max(least).saturating_mul(2).max(1);
-    let (outbox, mut inbox) = mpsc::channel(most);
+fn open_stream(shared: &Arc<Requests>, leader: NodeId, placement: &Placement) -> LeaderStream {
+    let pending = shared.replica.state.pending.len();
+    let capacity =
+        shared.replica.config.batches_in_flight_max.max(pending).saturating_mul(2).max(1);
+    let (outbox, mut inbox) = mpsc::channel(capacity);
     let shared = Arc::clone(shared);
     let peer = shared.replica.links.peer(leader, placement);
-    let end = tokio::spawn(async move {
+    let task = tokio::spawn(async move {
         if leader == shared.replica.node {
             propose::run(&shared, &mut inbox).await
         } else {
             forward(&shared, &peer, &mut inbox).await
         }
     });
-    LeaderStream { leader, outbox, end }
+    LeaderStream { leader, outbox, task }
 }
 
 /// Sends batches to another node that leads.
 async fn forward(
     shared: &Requests,
     peer: &Peer,
-    inbox: &mut mpsc::Receiver<Forwarded>,
+    inbox: &mut mpsc::Receiver<ForwardedBatch>,
 ) -> Option<u64> {
     let purpose = shared.replica.links.purpose(Class::Forward);
     let opened = shared.replica.links.transport.open(peer, purpose).await;
@@ -361,7 +362,7 @@ async fn forward(
     loop {
         tokio::select! {
             answer = receiver.receive() => {
-                let rejected = codec::decode::<Rejected>(&answer.ok()??).ok()?;
+                let rejected = codec::decode::<BatchRejection>(&answer.ok()??).ok()?;
                 return rejected.refused_from;
             }
             count = inbox.recv_many(&mut batches, 64) => {

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::lost_bindings::Piece;
+use super::lost_bindings::BoundItem;
 use crate::command::{Reply, Request};
 use crate::consensus::error::Error;
 use crate::ids::SessionId;
 
 /// Where the replies of one submission go.
-pub(crate) type Done = oneshot::Sender<Result<Vec<Reply>, Error>>;
+pub(crate) type ReplySender = oneshot::Sender<Result<Vec<Reply>, Error>>;
 
 /// Where the reply to a wait comes out.
-pub(crate) type Arrival = oneshot::Receiver<Result<Vec<Reply>, Error>>;
+pub(crate) type ReplyReceiver = oneshot::Receiver<Result<Vec<Reply>, Error>>;
 
 /// Requests of one caller, with the place where their replies go.
 #[derive(Debug)]
@@ -25,46 +25,46 @@ pub(crate) struct Submission {
     pub(crate) requests: Vec<Request>,
     pub(crate) bytes: usize,
     pub(crate) deadline: Instant,
-    pub(crate) done: Done,
+    pub(crate) done: ReplySender,
 }
 
 /// One caller's share of a batch.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct CallerShare {
     pub(crate) count: usize,
     pub(crate) deadline: Instant,
-    pub(crate) done: Option<Done>,
+    pub(crate) done: Option<ReplySender>,
 }
 
 /// One batch under way.
 #[derive(Debug)]
 pub(crate) struct PendingBatch {
     pub(crate) requests: Arc<[Request]>,
-    pub(crate) shares: Vec<Share>,
+    pub(crate) shares: Vec<CallerShare>,
     /// Whether it was sent on the way to the leader that is open now.
-    pub(crate) is_on_way: bool,
+    pub(crate) is_sent: bool,
     /// Whether it may stand in the log of a leader that an earlier way went to.
-    pub(crate) is_doubtful: bool,
+    pub(crate) may_be_logged: bool,
     /// What it puts back of a lost session, if it is a batch of this node's own, which no caller
     /// waits for.
-    pub(crate) pieces: Vec<Piece>,
+    pub(crate) restores: Vec<BoundItem>,
 }
 
 impl PendingBatch {
     /// Tells whether it may stand in a log.
     pub(crate) const fn may_have_effect(&self) -> bool {
-        self.is_on_way || self.is_doubtful
+        self.is_sent || self.may_be_logged
     }
 
     /// Takes the shares out whose time is up, and tells their callers that they surely had no effect.
-    pub(crate) fn drop_late(&mut self, now: Instant) {
+    pub(crate) fn remove_expired(&mut self, now: Instant) {
         let mut rest = &self.requests[..];
         let (mut requests, mut shares) = (Vec::new(), Vec::new());
         for share in std::mem::take(&mut self.shares) {
-            let (own, others) = rest.split_at(share.count.min(rest.len()));
-            rest = others;
+            let (head, tail) = rest.split_at(share.count.min(rest.len()));
+            rest = tail;
             if share.deadline > now {
-                requests.extend_from_slice(own);
+                requests.extend_from_slice(head);
                 shares.push(share);
             } else if let Some(done) = share.done {
                 // A caller that went away needs no answer.
@@ -85,7 +85,7 @@ impl PendingBatch {
 
 /// What is to be sent for a batch.
 #[derive(Clone, Debug)]
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingBatch {
     pub(crate) session: SessionId,
     pub(crate) serial: u64,
     pub(crate) acknowledged: u64,

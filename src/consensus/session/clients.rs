@@ -65,10 +65,10 @@ impl Clients {
     ///
     /// # Cancel safety
     /// Safe: they stay until they are [`Clients::released`].
-    pub async fn ended(&self, most: usize) -> Vec<u64> {
+    pub async fn ended(&self, limit: usize) -> Vec<u64> {
         loop {
             let changed = self.0.changed.notified();
-            let ended: Vec<u64> = self.0.inner.lock().ended.iter().take(most).copied().collect();
+            let ended: Vec<u64> = self.0.inner.lock().ended.iter().take(limit).copied().collect();
             if !ended.is_empty() {
                 return ended;
             }

@@ -19,7 +19,7 @@ use crate::ids::{NodeId, SessionId};
 use crate::keyspace::{Keyspace, Owner, Taken, TakenWhat, is_reserved};
 
 /// A piece of bound state, and the client it was bound to; 0 for the node itself.
-pub(crate) type Piece = (u64, Taken);
+pub(crate) type BoundItem = (u64, Taken);
 
 /// What came back with another session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,13 +34,13 @@ pub(crate) struct Renewal {
 #[derive(Debug, Default)]
 pub(crate) struct LostBindings {
     /// Sessions of this process whose end has not been applied here.
-    own: BTreeSet<SessionId>,
-    first: Option<SessionId>,
-    taken: Vec<Piece>,
+    sessions: BTreeSet<SessionId>,
+    first_lost: Option<SessionId>,
+    to_restore: Vec<BoundItem>,
     /// Pieces that were sent in a session that has ended since, by its serial; this node does not
     /// know yet whether they were put back.
-    doubtful: Vec<(SessionId, u64, Vec<Piece>)>,
-    under_way: usize,
+    unconfirmed: Vec<(SessionId, u64, Vec<BoundItem>)>,
+    in_flight: usize,
     restored: usize,
     lost: Vec<Taken>,
     /// Whether the pieces of the node itself stay away, because its program hangs.
@@ -49,54 +49,59 @@ pub(crate) struct LostBindings {
 
 impl LostBindings {
     /// Notes a session of this process.
-    pub(crate) fn open(&mut self, session: SessionId) {
-        self.own.insert(session);
+    pub(crate) fn session_opened(&mut self, session: SessionId) {
+        self.sessions.insert(session);
     }
 
     /// Notes that a session of this process is lost.
-    pub(crate) fn lose(&mut self, session: SessionId) {
-        self.first.get_or_insert(session);
+    pub(crate) fn session_lost(&mut self, session: SessionId) {
+        self.first_lost.get_or_insert(session);
     }
 
     /// Takes note of what the end of a session took, if it was one of this process.
-    pub(crate) fn gather(&mut self, session: SessionId, taken: &[(Owner, Vec<Taken>)]) {
-        if !self.own.remove(&session) {
+    pub(crate) fn session_ended(&mut self, session: SessionId, removed: &[(Owner, Vec<Taken>)]) {
+        if !self.sessions.remove(&session) {
             return;
         }
-        for (owner, taken) in taken.iter().filter(|(owner, _)| owner.session == session) {
-            self.taken.extend(taken.iter().map(|piece| (owner.client, piece.clone())));
+        for (owner, removed) in removed.iter().filter(|(owner, _)| owner.session == session) {
+            self.to_restore.extend(removed.iter().map(|item| (owner.client, item.clone())));
         }
     }
 
     /// Takes note of the sessions of this process that ended between two states, and of what the
     /// later state tells of what was sent. In the state of another incarnation a session of the
     /// same number may be of another node.
-    pub(crate) fn compare(&mut self, node: NodeId, before: &Keyspace, now: &Keyspace) {
+    pub(crate) fn apply_snapshot(&mut self, node: NodeId, before: &Keyspace, now: &Keyspace) {
         let open = |session: &SessionId| now.sessions().get(session).filter(|s| s.node == node);
         let ended = |session: &SessionId| open(session).is_none();
-        let ended: Vec<_> = self.own.iter().copied().filter(ended).collect();
+        let ended: Vec<_> = self.sessions.iter().copied().filter(ended).collect();
         for session in ended {
-            self.gather(session, &before.bound_by(session));
+            self.session_ended(session, &before.bound_by(session));
         }
-        self.doubtful.retain(|(session, serial, _)| {
+        self.unconfirmed.retain(|(session, serial, _)| {
             open(session).is_none_or(|open| open.last_serial() < *serial)
         });
     }
 
     /// Takes back pieces that were sent under `serial` of a session that is lost.
-    pub(crate) fn doubt(&mut self, session: SessionId, serial: u64, pieces: Vec<Piece>) {
-        self.doubtful.push((session, serial, pieces));
+    pub(crate) fn add_unconfirmed(
+        &mut self,
+        session: SessionId,
+        serial: u64,
+        items: Vec<BoundItem>,
+    ) {
+        self.unconfirmed.push((session, serial, items));
     }
 
     /// Takes back pieces that surely were not put back.
-    pub(crate) fn give_back(&mut self, pieces: Vec<Piece>) {
-        self.taken.extend(pieces);
+    pub(crate) fn requeue(&mut self, items: Vec<BoundItem>) {
+        self.to_restore.extend(items);
     }
 
     /// Notes that a batch of a lost session was applied: what it put back is part of the state, and of what its end takes.
-    pub(crate) fn settle(&mut self, session: SessionId, serial: u64) {
-        if !self.doubtful.is_empty() {
-            self.doubtful.retain(|(of, at, _)| (*of, *at) != (session, serial));
+    pub(crate) fn batch_applied(&mut self, session: SessionId, serial: u64) {
+        if !self.unconfirmed.is_empty() {
+            self.unconfirmed.retain(|(of, at, _)| (*of, *at) != (session, serial));
         }
     }
 
@@ -104,83 +109,83 @@ impl LostBindings {
     /// `bytes_max`, unless one piece alone is larger.
     pub(crate) fn plan(
         &mut self,
-        is_there: impl Fn(u64) -> bool,
+        is_alive: impl Fn(u64) -> bool,
         bytes_max: usize,
-    ) -> Vec<(Request, Vec<Piece>)> {
-        let mut pieces = std::mem::take(&mut self.taken);
-        for (_, _, doubtful) in std::mem::take(&mut self.doubtful) {
-            pieces.extend(doubtful);
+    ) -> Vec<(Request, Vec<BoundItem>)> {
+        let mut items = std::mem::take(&mut self.to_restore);
+        for (_, _, unconfirmed) in std::mem::take(&mut self.unconfirmed) {
+            items.extend(unconfirmed);
         }
-        pieces.retain(|(client, _)| *client == 0 || is_there(*client));
+        items.retain(|(client, _)| *client == 0 || is_alive(*client));
         if self.is_hidden {
-            self.taken = pieces.extract_if(.., |(client, _)| *client == 0).collect();
+            self.to_restore = items.extract_if(.., |(client, _)| *client == 0).collect();
         }
-        let mut plan: Vec<(Vec<Operation>, Vec<Piece>)> = Vec::new();
+        let mut plan: Vec<(Vec<Operation>, Vec<BoundItem>)> = Vec::new();
         // A full state refuses a transaction whole, so what may use its reserve goes apart.
-        pieces.sort_by_key(|(_, piece)| !is_reserved(&piece.key));
+        items.sort_by_key(|(_, item)| !is_reserved(&item.key));
         let (mut bytes, mut was_reserved) = (0usize, false);
-        for (client, piece) in pieces {
-            let is_alike = was_reserved == is_reserved(&piece.key);
-            was_reserved = is_reserved(&piece.key);
-            let operation = put_back(client, &piece);
+        for (client, item) in items {
+            let is_alike = was_reserved == is_reserved(&item.key);
+            was_reserved = is_reserved(&item.key);
+            let operation = restore_operation(client, &item);
             bytes = bytes.saturating_add(codec::size_of(&operation));
             match plan.last_mut().filter(|_| is_alike && bytes <= bytes_max) {
-                Some((operations, pieces)) => {
+                Some((operations, items)) => {
                     operations.push(operation);
-                    pieces.push((client, piece));
+                    items.push((client, item));
                 }
                 None => {
                     bytes = codec::size_of(&operation);
-                    plan.push((vec![operation], vec![(client, piece)]));
+                    plan.push((vec![operation], vec![(client, item)]));
                 }
             }
         }
-        self.under_way = plan.len();
+        self.in_flight = plan.len();
         self.restored = 0;
         let transaction = |operations| Request::Transaction { watched: Vec::new(), operations };
-        plan.into_iter().map(|(operations, pieces)| (transaction(operations), pieces)).collect()
+        plan.into_iter().map(|(operations, items)| (transaction(operations), items)).collect()
     }
 
     /// As [`LostBindings::plan`], for pieces that were hidden when the present session began.
-    pub(crate) fn plan_rest(&mut self, bytes_max: usize) -> Vec<(Request, Vec<Piece>)> {
-        let (under_way, restored) = (self.under_way, self.restored);
+    pub(crate) fn plan_hidden(&mut self, bytes_max: usize) -> Vec<(Request, Vec<BoundItem>)> {
+        let (in_flight, restored) = (self.in_flight, self.restored);
         let plan = self.plan(|_| true, bytes_max);
-        (self.under_way, self.restored) = (under_way.saturating_add(plan.len()), restored);
+        (self.in_flight, self.restored) = (in_flight.saturating_add(plan.len()), restored);
         plan
     }
 
     /// Takes note of the replies to one of the transactions; none are known of one that was answered long ago.
-    pub(crate) fn put_back(&mut self, pieces: Vec<Piece>, replies: &[Reply]) {
-        self.under_way = self.under_way.saturating_sub(1);
+    pub(crate) fn record_replies(&mut self, items: Vec<BoundItem>, replies: &[Reply]) {
+        self.in_flight = self.in_flight.saturating_sub(1);
         let replies = match replies {
             [Reply::Array(replies)] => replies.as_slice(),
-            [Reply::Error(_)] => return self.lost.extend(pieces.into_iter().map(|(_, it)| it)),
+            [Reply::Error(_)] => return self.lost.extend(items.into_iter().map(|(_, it)| it)),
             _ => &[],
         };
-        for (at, (_, piece)) in pieces.into_iter().enumerate() {
-            if replies.get(at).is_none_or(|reply| is_back(&piece.what, reply)) {
+        for (at, (_, item)) in items.into_iter().enumerate() {
+            if replies.get(at).is_none_or(|reply| is_restored(&item.what, reply)) {
                 self.restored = self.restored.saturating_add(1);
             } else {
-                self.lost.push(piece);
+                self.lost.push(item);
             }
         }
     }
 
     /// Gives what came back, once, when a session was lost and nothing of it is under way any more.
-    pub(crate) fn renewal(&mut self) -> Option<Renewal> {
-        if self.under_way > 0 || self.is_hidden {
+    pub(crate) fn take_renewal(&mut self) -> Option<Renewal> {
+        if self.in_flight > 0 || self.is_hidden {
             return None;
         }
-        let old = self.first.take()?;
+        let old = self.first_lost.take()?;
         let restored = std::mem::take(&mut self.restored);
         Some(Renewal { old, restored, lost: std::mem::take(&mut self.lost) })
     }
 }
 
 /// Makes the operation that puts a piece back, if there is nothing in its place.
-fn put_back(client: u64, piece: &Taken) -> Operation {
-    let key = piece.key.clone();
-    let command = match &piece.what {
+fn restore_operation(client: u64, item: &Taken) -> Operation {
+    let key = item.key.clone();
+    let command = match &item.what {
         TakenWhat::Key { value, deadline } => {
             let at = deadline.map(|at| i64::try_from(at.as_millis()).unwrap_or(i64::MAX));
             let lifetime = at.map_or(Lifetime::Endless, |at| Lifetime::Until(Expiry::At(at)));
@@ -218,11 +223,11 @@ fn put_back(client: u64, piece: &Taken) -> Operation {
         }
     };
     let binding = if client == 0 { Binding::Node } else { Binding::Client(client) };
-    Operation { database: piece.database, binding, command }
+    Operation { database: item.database, binding, command }
 }
 
 /// Reads from the reply to the operation whether the piece is back.
-fn is_back(what: &TakenWhat, reply: &Reply) -> bool {
+fn is_restored(what: &TakenWhat, reply: &Reply) -> bool {
     match what {
         TakenWhat::Key { .. } => *reply == Reply::Ok,
         TakenWhat::Field { .. } | TakenWhat::TimedField { .. } | TakenWhat::Scored { .. } => {
@@ -245,7 +250,7 @@ mod tests {
     const OLD: SessionId = SessionId(5);
     const NEW: SessionId = SessionId(9);
 
-    fn taken(key: &str, what: TakenWhat) -> Taken {
+    fn removed_item(key: &str, what: TakenWhat) -> Taken {
         Taken { database: 0, key: key.to_owned().into(), what, left: Left::Nothing }
     }
 
@@ -256,7 +261,7 @@ mod tests {
     /// Everything that can be bound, to the node and to clients 1 and 2.
     fn lost_bindings() -> LostBindings {
         let mut lost_bindings = LostBindings::default();
-        lost_bindings.open(OLD);
+        lost_bindings.session_opened(OLD);
         let owner = |client| Owner { session: OLD, client };
         let key = TakenWhat::Key { value: "mine".into(), deadline: None };
         let until =
@@ -268,17 +273,20 @@ mod tests {
             (
                 owner(0),
                 vec![
-                    taken("k", key),
-                    taken("until", until),
-                    taken("h", field("a")),
-                    taken("h", timed),
+                    removed_item("k", key),
+                    removed_item("until", until),
+                    removed_item("h", field("a")),
+                    removed_item("h", timed),
                 ],
             ),
-            (owner(1), vec![taken("s", TakenWhat::Member { member: "m".into() })]),
-            (owner(2), vec![taken("n", TakenWhat::Share { amount: -2 }), taken("c", share)]),
+            (owner(1), vec![removed_item("s", TakenWhat::Member { member: "m".into() })]),
+            (
+                owner(2),
+                vec![removed_item("n", TakenWhat::Share { amount: -2 }), removed_item("c", share)],
+            ),
         ];
-        lost_bindings.lose(OLD);
-        lost_bindings.gather(OLD, &all);
+        lost_bindings.session_lost(OLD);
+        lost_bindings.session_ended(OLD, &all);
         lost_bindings
     }
 
@@ -292,41 +300,40 @@ mod tests {
     fn apply(lost_bindings: &mut LostBindings, keyspace: &mut Keyspace, bytes_max: usize) -> usize {
         let plan = lost_bindings.plan(|client| client == 2, bytes_max);
         let count = plan.len();
-        for (request, pieces) in plan {
-            assert_eq!(lost_bindings.renewal(), None, "not yet");
+        for (request, items) in plan {
+            assert_eq!(lost_bindings.take_renewal(), None, "not yet");
             let reply = keyspace.apply_request(Timestamp::from_millis(1), &request);
-            lost_bindings.put_back(pieces, &[reply]);
+            lost_bindings.record_replies(items, &[reply]);
         }
         count
     }
 
     #[test]
-    fn room_listings_go_apart_and_a_refused_transaction_is_lost() {
+    fn room_listings_are_restored_even_if_other_keys_are_refused() {
         let mut lost_bindings = LostBindings::default();
-        lost_bindings.lose(OLD);
-        let [other, listing] = ["h", "roomcaches"].map(|key| taken(key, field("a")));
-        lost_bindings.give_back(vec![(0, other.clone()), (0, listing)]);
+        lost_bindings.session_lost(OLD);
+        let [other, listing] = ["h", "roomcaches"].map(|key| removed_item(key, field("a")));
+        lost_bindings.requeue(vec![(0, other.clone()), (0, listing)]);
         let replies =
             [Reply::Array(vec![Reply::Integer(1)]), crate::command::Error::text("OOM").into()];
-        for ((_, pieces), reply) in
-            lost_bindings.plan(|_| true, usize::MAX).into_iter().zip(replies)
+        for ((_, items), reply) in lost_bindings.plan(|_| true, usize::MAX).into_iter().zip(replies)
         {
-            lost_bindings.put_back(pieces, &[reply]);
+            lost_bindings.record_replies(items, &[reply]);
         }
-        let renewal = lost_bindings.renewal().unwrap();
+        let renewal = lost_bindings.take_renewal().unwrap();
         assert_eq!((renewal.restored, renewal.lost), (1, vec![other]));
     }
 
     #[test]
-    fn what_is_absent_comes_back_and_what_is_taken_stays() {
+    fn restoring_never_overwrites_other_values() {
         let mut keyspace = Keyspace::new(Limits::default());
         for words in ["SET k theirs", "HSET h b theirs", "RPUSH c 1", "SET n 10"] {
             run(&mut keyspace, words);
         }
         let mut lost_bindings = lost_bindings();
         assert_eq!(apply(&mut lost_bindings, &mut keyspace, usize::MAX), 1);
-        let renewal = lost_bindings.renewal().unwrap();
-        let lost: Vec<_> = renewal.lost.iter().map(|piece| piece.key.clone()).collect();
+        let renewal = lost_bindings.take_renewal().unwrap();
+        let lost: Vec<_> = renewal.lost.iter().map(|item| item.key.clone()).collect();
         assert_eq!((renewal.old, renewal.restored, lost), (OLD, 4, vec!["k".into(), "c".into()]));
         for (words, expected) in [
             ("GET k", Reply::Bulk("theirs".into())),
@@ -340,7 +347,7 @@ mod tests {
         ] {
             assert_eq!(run(&mut keyspace, words), expected, "{words}; client 1 has ended");
         }
-        assert_eq!(lost_bindings.renewal(), None, "told once");
+        assert_eq!(lost_bindings.take_renewal(), None, "told once");
     }
 
     #[test]
@@ -348,47 +355,48 @@ mod tests {
         let mut keyspace = Keyspace::new(Limits::default());
         let mut lost_bindings = lost_bindings();
         assert_eq!(apply(&mut lost_bindings, &mut keyspace, 1), 6, "one piece each");
-        assert_eq!(lost_bindings.renewal().map(|renewal| renewal.restored), Some(6));
+        assert_eq!(lost_bindings.take_renewal().map(|renewal| renewal.restored), Some(6));
     }
 
     #[test]
-    fn a_loss_of_nothing_is_told_too_and_a_first_session_is_not() {
+    fn an_empty_lost_session_is_reported_but_a_first_session_is_not() {
         let mut lost_bindings = LostBindings::default();
-        lost_bindings.open(OLD);
+        lost_bindings.session_opened(OLD);
         assert!(lost_bindings.plan(|_| true, usize::MAX).is_empty());
-        assert_eq!(lost_bindings.renewal(), None);
-        lost_bindings.lose(OLD);
+        assert_eq!(lost_bindings.take_renewal(), None);
+        lost_bindings.session_lost(OLD);
         assert!(lost_bindings.plan(|_| true, usize::MAX).is_empty());
-        let renewal = lost_bindings.renewal().unwrap();
+        let renewal = lost_bindings.take_renewal().unwrap();
         assert_eq!((renewal.restored, renewal.lost.len()), (0, 0));
     }
 
     #[test]
     fn a_share_that_was_put_back_before_the_next_loss_counts_once() {
-        let share = |amount| taken("n", TakenWhat::Share { amount });
+        let share = |amount| removed_item("n", TakenWhat::Share { amount });
         let owner = Owner { session: NEW, client: 0 };
         for was_applied in [true, false] {
             let mut lost_bindings = LostBindings::default();
-            lost_bindings.open(OLD);
-            lost_bindings.lose(OLD);
-            lost_bindings.gather(OLD, &[(Owner { session: OLD, client: 0 }, vec![share(2)])]);
-            let (_, pieces) = lost_bindings.plan(|_| true, usize::MAX).remove(0);
+            lost_bindings.session_opened(OLD);
+            lost_bindings.session_lost(OLD);
+            lost_bindings
+                .session_ended(OLD, &[(Owner { session: OLD, client: 0 }, vec![share(2)])]);
+            let (_, items) = lost_bindings.plan(|_| true, usize::MAX).remove(0);
             // The next session is lost before this node has seen what became of the first batch.
-            lost_bindings.open(NEW);
-            lost_bindings.lose(NEW);
-            lost_bindings.doubt(NEW, 1, pieces);
-            let mut taken = Vec::new();
+            lost_bindings.session_opened(NEW);
+            lost_bindings.session_lost(NEW);
+            lost_bindings.add_unconfirmed(NEW, 1, items);
+            let mut removed = Vec::new();
             if was_applied {
-                lost_bindings.settle(NEW, 1);
-                taken.push((owner, vec![share(2)]));
+                lost_bindings.batch_applied(NEW, 1);
+                removed.push((owner, vec![share(2)]));
             }
-            lost_bindings.gather(NEW, &taken);
+            lost_bindings.session_ended(NEW, &removed);
             let plan = lost_bindings.plan(|_| true, usize::MAX);
-            let pieces: Vec<_> = plan.iter().flat_map(|(_, pieces)| pieces.clone()).collect();
-            assert_eq!(pieces, [(0, share(2))], "applied: {was_applied}");
-            lost_bindings.put_back(pieces, &[Reply::Array(vec![Reply::Integer(2)])]);
+            let items: Vec<_> = plan.iter().flat_map(|(_, items)| items.clone()).collect();
+            assert_eq!(items, [(0, share(2))], "applied: {was_applied}");
+            lost_bindings.record_replies(items, &[Reply::Array(vec![Reply::Integer(2)])]);
             assert_eq!(
-                lost_bindings.renewal().map(|renewal| (renewal.old, renewal.restored)),
+                lost_bindings.take_renewal().map(|renewal| (renewal.old, renewal.restored)),
                 Some((OLD, 1))
             );
         }
@@ -397,9 +405,9 @@ mod tests {
     #[test]
     fn the_end_of_another_process_or_of_a_client_is_no_loss() {
         let mut lost_bindings = LostBindings::default();
-        lost_bindings.open(OLD);
+        lost_bindings.session_opened(OLD);
         let other = Owner { session: NEW, client: 0 };
-        lost_bindings.gather(NEW, &[(other, vec![taken("h", field("a"))])]);
+        lost_bindings.session_ended(NEW, &[(other, vec![removed_item("h", field("a"))])]);
         assert!(lost_bindings.plan(|_| true, usize::MAX).is_empty());
     }
 }

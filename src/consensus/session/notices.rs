@@ -11,7 +11,7 @@ use crate::ids::{NodeId, SessionId};
 use crate::keyspace::{Owner, Taken};
 
 /// How many notices may wait.
-const WAITING_MAX: usize = 1024;
+const QUEUE_MAX: usize = 1024;
 
 /// Something that the node must know.
 #[derive(Debug)]
@@ -51,18 +51,18 @@ pub enum Notice {
 
 /// Where notices are put.
 #[derive(Debug)]
-pub(crate) struct Outbox {
+pub(crate) struct NoticeSender {
     sender: mpsc::Sender<Notice>,
     missed: u64,
 }
 
 /// Makes the way up.
-pub(crate) fn channel() -> (Outbox, mpsc::Receiver<Notice>) {
-    let (sender, inbox) = mpsc::channel(WAITING_MAX);
-    (Outbox { sender, missed: 0 }, inbox)
+pub(crate) fn channel() -> (NoticeSender, mpsc::Receiver<Notice>) {
+    let (sender, inbox) = mpsc::channel(QUEUE_MAX);
+    (NoticeSender { sender, missed: 0 }, inbox)
 }
 
-impl Outbox {
+impl NoticeSender {
     /// Puts a notice, if there is space.
     pub(crate) fn put(&mut self, notice: Notice) {
         if self.missed > 0 {

@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::command::reply::Message;
-use crate::keyspace::{Flags, Notification, Published};
+use crate::keyspace::{Flags, LoggedMessage, Notification};
 
 /// How many notifications may wait.
-const WAITING_MAX: usize = 256 * 1024;
+const QUEUE_MAX: usize = 256 * 1024;
 /// How many bytes their keys may have.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 
@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 32 * 1024 * 1024;
 const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Tells a choice of no flags from no choice.
-const CHOSEN: u32 = 1 << 16;
+const IS_SET_BIT: u32 = 1 << 16;
 
 /// What the node must tell its listeners.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub enum Announcement {
     },
 }
 
-fn weight(message: &Message) -> usize {
+fn queued_size(message: &Message) -> usize {
     size_of::<Announcement>()
         .saturating_add(message.channel.len())
         .saturating_add(message.payload.len())
@@ -70,7 +70,7 @@ struct NotificationQueue {
     bytes: usize,
     message_bytes: usize,
     /// How many [`Announcement::Published`] were taken.
-    taken: u64,
+    dequeued: u64,
     is_closed: bool,
 }
 
@@ -82,8 +82,8 @@ pub struct Notifications {
     /// Those that the cluster has chosen, with [`CHOSEN`]; 0 if it has not. They override `flags`.
     cluster_flags: AtomicU32,
     /// The revision of that choice.
-    chosen_at: AtomicU64,
-    waiting: Mutex<NotificationQueue>,
+    flags_revision: AtomicU64,
+    pending: Mutex<NotificationQueue>,
     changed: Notify,
     /// Whether messages are wanted. Those that a node catches up with at its start are not.
     wants_messages: AtomicBool,
@@ -101,14 +101,14 @@ impl Notifications {
 
     /// The flags that `CONFIG SET` has chosen for the cluster.
     pub(crate) fn cluster_flags(&self) -> Option<Flags> {
-        let bits = self.cluster_flags.load(Ordering::Relaxed).checked_sub(CHOSEN)?;
+        let bits = self.cluster_flags.load(Ordering::Relaxed).checked_sub(IS_SET_BIT)?;
         u16::try_from(bits).ok().map(Flags::from_bits)
     }
 
     /// Follows the choice in the state, with its revision, if that is a new one.
-    pub(crate) fn follow(&self, choice: Option<(u16, u64)>) {
-        let (bits, at) = choice.map_or((0, 0), |(bits, at)| (CHOSEN | u32::from(bits), at));
-        if self.chosen_at.swap(at, Ordering::Relaxed) != at {
+    pub(crate) fn set_cluster_flags(&self, choice: Option<(u16, u64)>) {
+        let (bits, at) = choice.map_or((0, 0), |(bits, at)| (IS_SET_BIT | u32::from(bits), at));
+        if self.flags_revision.swap(at, Ordering::Relaxed) != at {
             self.cluster_flags.store(bits, Ordering::Relaxed);
         }
     }
@@ -127,25 +127,25 @@ impl Notifications {
     pub(crate) fn put(&self, flags: Flags, notifications: Vec<Notification>) {
         let bytes = notifications.iter().map(|notification| notification.key.len()).sum::<usize>();
         let count = notifications.len();
-        let mut waiting = self.waiting.lock();
-        if waiting.is_closed || count == 0 {
+        let mut pending = self.pending.lock();
+        if pending.is_closed || count == 0 {
             return;
         }
-        let fits = waiting.notifications.saturating_add(count) <= WAITING_MAX
-            && waiting.bytes.saturating_add(bytes) <= BYTES_MAX;
+        let fits = pending.notifications.saturating_add(count) <= QUEUE_MAX
+            && pending.bytes.saturating_add(bytes) <= BYTES_MAX;
         if fits {
-            waiting.notifications = waiting.notifications.saturating_add(count);
-            waiting.bytes = waiting.bytes.saturating_add(bytes);
-            waiting.queue.push_back(Announcement::Noted { flags, notifications });
+            pending.notifications = pending.notifications.saturating_add(count);
+            pending.bytes = pending.bytes.saturating_add(bytes);
+            pending.queue.push_back(Announcement::Noted { flags, notifications });
         } else {
-            waiting.lose(Some(count as u64));
+            pending.mark_lost(Some(count as u64));
         }
-        drop(waiting);
+        drop(pending);
         self.changed.notify_one();
     }
 
     /// Wants the messages of the entries that are applied from now on.
-    pub(crate) fn want_messages(&self) {
+    pub(crate) fn enable_messages(&self) {
         self.wants_messages.store(true, Ordering::SeqCst);
     }
 
@@ -154,28 +154,28 @@ impl Notifications {
         &self,
         flags: Flags,
         notifications: Vec<Notification>,
-        published: Vec<Published>,
+        published: Vec<LoggedMessage>,
         index: u64,
         is_own: bool,
     ) {
         if !self.wants_messages.load(Ordering::SeqCst) {
             return self.put(flags, notifications);
         }
-        if self.waiting.lock().message_bytes >= MESSAGE_BYTES_MAX {
+        if self.pending.lock().message_bytes >= MESSAGE_BYTES_MAX {
             self.put(flags, notifications);
             return self.lose_messages(Some(published.len() as u64));
         }
-        let (mut notifications, mut given) = (notifications.into_iter(), 0);
+        let (mut notifications, mut queued) = (notifications.into_iter(), 0);
         let mut published = published.into_iter().peekable();
         while let Some(after) = published.peek().map(|next| next.after) {
-            self.put(flags, notifications.by_ref().take(after.saturating_sub(given)).collect());
-            given = after;
+            self.put(flags, notifications.by_ref().take(after.saturating_sub(queued)).collect());
+            queued = after;
             let run = std::iter::from_fn(|| published.next_if(|next| next.after == after));
             let messages: Vec<_> = run.map(|published| published.message).collect();
-            let mut waiting = self.waiting.lock();
-            waiting.message_bytes =
-                messages.iter().map(weight).fold(waiting.message_bytes, usize::saturating_add);
-            waiting.queue.push_back(Announcement::Published { index, is_own, messages });
+            let mut pending = self.pending.lock();
+            pending.message_bytes =
+                messages.iter().map(queued_size).fold(pending.message_bytes, usize::saturating_add);
+            pending.queue.push_back(Announcement::Published { index, is_own, messages });
             self.published.fetch_add(1, Ordering::SeqCst);
         }
         self.put(flags, notifications.collect());
@@ -187,18 +187,18 @@ impl Notifications {
         if more == Some(0) || !self.wants_messages.load(Ordering::SeqCst) {
             return;
         }
-        let mut waiting = self.waiting.lock();
+        let mut pending = self.pending.lock();
         // Losses of both kinds in turn must not make the queue grow.
-        let is_loss = |told: &&mut Announcement| {
-            matches!(told, Announcement::Lost { .. } | Announcement::MessagesLost { .. })
+        let is_loss = |item: &&mut Announcement| {
+            matches!(item, Announcement::Lost { .. } | Announcement::MessagesLost { .. })
         };
-        let mut last = waiting.queue.iter_mut().rev().take_while(is_loss);
+        let mut last = pending.queue.iter_mut().rev().take_while(is_loss);
         if let Some(Announcement::MessagesLost { count }) =
-            last.find(|told| matches!(told, Announcement::MessagesLost { .. }))
+            last.find(|item| matches!(item, Announcement::MessagesLost { .. }))
         {
             *count = count.zip(more).map(|(count, more)| count.saturating_add(more));
         } else {
-            waiting.queue.push_back(Announcement::MessagesLost { count: more });
+            pending.queue.push_back(Announcement::MessagesLost { count: more });
         }
         self.changed.notify_one();
     }
@@ -214,16 +214,16 @@ impl Notifications {
     }
 
     /// Notes that an unknown number of notifications is lost up to here, if any are enabled.
-    pub(crate) fn lose(&self) {
+    pub(crate) fn mark_lost(&self) {
         if self.flags().is_any() {
-            self.waiting.lock().lose(None);
+            self.pending.lock().mark_lost(None);
             self.changed.notify_one();
         }
     }
 
     /// Ends [`Notifications::next`].
     pub(crate) fn close(&self) {
-        self.waiting.lock().is_closed = true;
+        self.pending.lock().is_closed = true;
         self.delivered.send_replace(u64::MAX);
         self.changed.notify_one();
     }
@@ -234,13 +234,13 @@ impl Notifications {
     /// # Cancel safety
     /// Safe: it is taken only when it is returned.
     pub async fn next(&self) -> Option<Announcement> {
-        let taken = self.waiting.lock().taken;
-        self.delivered.send_if_modified(|it| std::mem::replace(it, taken.max(*it)) < taken);
+        let dequeued = self.pending.lock().dequeued;
+        self.delivered.send_if_modified(|it| std::mem::replace(it, dequeued.max(*it)) < dequeued);
         loop {
             // Who comes between this and the wait wakes it.
-            let (told, is_closed) = self.waiting.lock().take();
-            if told.is_some() || is_closed {
-                return told;
+            let (item, is_closed) = self.pending.lock().pop();
+            if item.is_some() || is_closed {
+                return item;
             }
             self.changed.notified().await;
         }
@@ -248,7 +248,7 @@ impl Notifications {
 }
 
 impl NotificationQueue {
-    fn lose(&mut self, more: Option<u64>) {
+    fn mark_lost(&mut self, more: Option<u64>) {
         if let Some(Announcement::Lost { count }) = self.queue.back_mut() {
             *count = count.zip(more).map(|(count, more)| count.saturating_add(more));
         } else {
@@ -257,19 +257,19 @@ impl NotificationQueue {
     }
 
     /// Takes what is next, and tells whether nothing comes any more if that is none.
-    fn take(&mut self) -> (Option<Announcement>, bool) {
-        let told = self.queue.pop_front();
-        if let Some(Announcement::Noted { notifications, .. }) = &told {
+    fn pop(&mut self) -> (Option<Announcement>, bool) {
+        let item = self.queue.pop_front();
+        if let Some(Announcement::Noted { notifications, .. }) = &item {
             let bytes = notifications.iter().map(|notification| notification.key.len());
             self.notifications = self.notifications.saturating_sub(notifications.len());
             self.bytes = self.bytes.saturating_sub(bytes.sum());
         }
-        if let Some(Announcement::Published { messages, .. }) = &told {
+        if let Some(Announcement::Published { messages, .. }) = &item {
             self.message_bytes =
-                messages.iter().map(weight).fold(self.message_bytes, usize::saturating_sub);
-            self.taken = self.taken.saturating_add(1);
+                messages.iter().map(queued_size).fold(self.message_bytes, usize::saturating_sub);
+            self.dequeued = self.dequeued.saturating_add(1);
         }
-        (told, self.is_closed)
+        (item, self.is_closed)
     }
 }
 
@@ -278,63 +278,63 @@ mod tests {
     use super::*;
     use crate::keyspace::What;
 
-    fn some(count: usize) -> Vec<Notification> {
+    fn events(count: usize) -> Vec<Notification> {
         vec![Notification { database: 0, key: "k".into(), what: What::Set }; count]
     }
 
     #[tokio::test]
-    async fn what_does_not_fit_is_counted_in_its_place() {
-        let told = Notifications::default();
+    async fn overflow_is_reported_at_its_position() {
+        let queue = Notifications::default();
         let flags: Flags = "KEA".parse().unwrap();
-        told.put(flags, some(WAITING_MAX - 1));
-        told.put(flags, some(2));
-        told.put(flags, some(3));
-        told.put(flags, some(1));
-        told.put(flags, some(1));
-        let counts = |told: Option<Announcement>| match told.expect("it is not closed") {
+        queue.put(flags, events(QUEUE_MAX - 1));
+        queue.put(flags, events(2));
+        queue.put(flags, events(3));
+        queue.put(flags, events(1));
+        queue.put(flags, events(1));
+        let counts = |item: Option<Announcement>| match item.expect("it is not closed") {
             Announcement::Noted { notifications, .. } => (notifications.len(), None),
             Announcement::Lost { count } => (0, count),
             Announcement::Published { .. } | Announcement::MessagesLost { .. } => {
                 panic!("none was put")
             }
         };
-        assert_eq!(counts(told.next().await), (WAITING_MAX - 1, None));
-        assert_eq!(counts(told.next().await), (0, Some(5)));
-        told.put(flags, some(WAITING_MAX - 1));
-        assert_eq!(counts(told.next().await), (1, None));
-        assert_eq!(counts(told.next().await), (0, Some(1)));
-        assert_eq!(counts(told.next().await), (WAITING_MAX - 1, None));
+        assert_eq!(counts(queue.next().await), (QUEUE_MAX - 1, None));
+        assert_eq!(counts(queue.next().await), (0, Some(5)));
+        queue.put(flags, events(QUEUE_MAX - 1));
+        assert_eq!(counts(queue.next().await), (1, None));
+        assert_eq!(counts(queue.next().await), (0, Some(1)));
+        assert_eq!(counts(queue.next().await), (QUEUE_MAX - 1, None));
         let long =
             Notification { database: 0, key: vec![0; BYTES_MAX + 1].into(), what: What::Set };
-        told.put(flags, vec![long]);
-        assert_eq!(counts(told.next().await), (0, Some(1)));
-        told.close();
-        assert_eq!(told.next().await, None);
+        queue.put(flags, vec![long]);
+        assert_eq!(counts(queue.next().await), (0, Some(1)));
+        queue.close();
+        assert_eq!(queue.next().await, None);
     }
 
     #[tokio::test]
     async fn messages_that_do_not_fit_are_counted() {
-        let told = Notifications::default();
-        told.want_messages();
+        let queue = Notifications::default();
+        queue.enable_messages();
         let payload = bytes::Bytes::from(vec![0; MESSAGE_BYTES_MAX]);
         for index in 1..=3 {
             let message =
                 Message { is_sharded: false, channel: "c".into(), payload: payload.clone() };
-            let published = vec![Published { after: 0, message }];
-            told.put_with_messages(Flags::NONE, Vec::new(), published, index, false);
+            let published = vec![LoggedMessage { after: 0, message }];
+            queue.put_with_messages(Flags::NONE, Vec::new(), published, index, false);
         }
-        assert!(matches!(told.next().await, Some(Announcement::Published { index: 1, .. })));
-        assert!(matches!(told.next().await, Some(Announcement::MessagesLost { count: Some(2) })));
+        assert!(matches!(queue.next().await, Some(Announcement::Published { index: 1, .. })));
+        assert!(matches!(queue.next().await, Some(Announcement::MessagesLost { count: Some(2) })));
     }
 
     #[tokio::test]
-    async fn a_state_that_was_taken_over_is_a_loss_of_nobody_knows_how_many() {
-        let told = Notifications::default();
-        told.lose();
-        told.set_flags("KEA".parse().unwrap());
-        assert!(told.waiting.lock().queue.is_empty(), "nobody is told anything");
-        told.put(told.flags(), some(WAITING_MAX + 1));
-        told.lose();
-        assert_eq!(told.next().await, Some(Announcement::Lost { count: None }));
+    async fn a_snapshot_is_a_loss_of_unknown_size() {
+        let queue = Notifications::default();
+        queue.mark_lost();
+        queue.set_flags("KEA".parse().unwrap());
+        assert!(queue.pending.lock().queue.is_empty(), "nobody is told anything");
+        queue.put(queue.flags(), events(QUEUE_MAX + 1));
+        queue.mark_lost();
+        assert_eq!(queue.next().await, Some(Announcement::Lost { count: None }));
     }
 }

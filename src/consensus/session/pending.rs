@@ -12,11 +12,13 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use super::batch::{Arrival, Done, Outgoing, PendingBatch, Share, Submission};
+use super::batch::{
+    CallerShare, OutgoingBatch, PendingBatch, ReplyReceiver, ReplySender, Submission,
+};
 use super::clients::Clients;
-use super::lost_bindings::{LostBindings, Piece, Renewal};
-use super::notices::{Notice, Outbox};
-use super::progress::Written;
+use super::lost_bindings::{BoundItem, LostBindings, Renewal};
+use super::notices::{Notice, NoticeSender};
+use super::progress::WriteIndex;
 use super::receipts::Receipts;
 use crate::command::{Reply, Request};
 use crate::consensus::error::Error;
@@ -30,12 +32,12 @@ struct Inner {
     /// The session that the leader has opened, before this node has applied it.
     announced: Option<SessionId>,
     nonce: u64,
-    next: u64,
+    next_serial: u64,
     batches: VecDeque<PendingBatch>,
     /// Clients that wait for an element.
-    blocked: BTreeMap<WaitId, Done>,
+    blocked: BTreeMap<WaitId, ReplySender>,
     /// Where their elements come out, until the caller takes it.
-    arrivals: BTreeMap<WaitId, Arrival>,
+    receivers: BTreeMap<WaitId, ReplyReceiver>,
     /// The session has ended or was never known; a new one is needed.
     is_session_lost: bool,
     /// A batch came too early at the state; all must be sent again.
@@ -46,54 +48,54 @@ struct Inner {
     clients: Clients,
     receipts: Receipts,
     /// The most bytes of one batch that puts back what was lost.
-    put_back_max: usize,
-    notices: Outbox,
+    restore_bytes_max: usize,
+    notices: NoticeSender,
 }
 
 /// All that is under way. Shared by the writer, which fills it, and the apply task, which empties it.
 #[derive(Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingWrites {
     inner: Mutex<Inner>,
     /// Tells the writer that something here has changed.
     pub(crate) changed: Notify,
     /// What this node has written for its callers.
-    pub(crate) written: Written,
+    pub(crate) written: WriteIndex,
     /// What became of the clients that waited.
     pub(crate) receipts: Receipts,
 }
 
 /// The batch that puts pieces back.
-fn restoring((request, pieces): (Request, Vec<Piece>)) -> PendingBatch {
+fn restore_batch((request, restores): (Request, Vec<BoundItem>)) -> PendingBatch {
     let (requests, shares) = ([request].into(), Vec::new());
-    PendingBatch { requests, shares, is_on_way: false, is_doubtful: false, pieces }
+    PendingBatch { requests, shares, is_sent: false, may_be_logged: false, restores }
 }
 
 impl Inner {
-    fn first(&self) -> u64 {
-        self.next.saturating_sub(self.batches.len() as u64)
+    fn first_serial(&self) -> u64 {
+        self.next_serial.saturating_sub(self.batches.len() as u64)
     }
 
-    fn place(&self, serial: u64) -> Option<usize> {
-        usize::try_from(serial.checked_sub(self.first())?).ok()
+    fn position_of(&self, serial: u64) -> Option<usize> {
+        usize::try_from(serial.checked_sub(self.first_serial())?).ok()
     }
 
     /// Starts a session: what the one before had bound and what was left over from it get the first serials.
     fn begin(&mut self, session: SessionId) {
         self.session = Some(session);
-        self.lost_bindings.open(session);
+        self.lost_bindings.session_opened(session);
         let plan =
-            self.lost_bindings.plan(|client| self.clients.is_bound(client), self.put_back_max);
-        for batch in plan.into_iter().rev().map(restoring) {
+            self.lost_bindings.plan(|client| self.clients.is_bound(client), self.restore_bytes_max);
+        for batch in plan.into_iter().rev().map(restore_batch) {
             self.batches.push_front(batch);
         }
-        self.tell_renewal();
-        self.next = (self.batches.len() as u64).saturating_add(1);
+        self.notify_renewal();
+        self.next_serial = (self.batches.len() as u64).saturating_add(1);
         self.is_resend_due = !self.batches.is_empty();
     }
 
     /// Says what came back, once it all has.
-    fn tell_renewal(&mut self) {
-        let renewal = self.session.and_then(|new| Some((new, self.lost_bindings.renewal()?)));
+    fn notify_renewal(&mut self) {
+        let renewal = self.session.and_then(|new| Some((new, self.lost_bindings.take_renewal()?)));
         if let Some((new, Renewal { old, restored, lost })) = renewal {
             tracing::info!(%old, %new, restored, lost = lost.len(), "put back what was bound");
             self.notices.put(Notice::SessionRenewed { old, new, restored, lost });
@@ -101,12 +103,12 @@ impl Inner {
     }
 
     /// Takes note of what an entry took with its owner, and tells it.
-    fn note_lost_bindings(&mut self, outcome: &mut Outcome) {
+    fn record_lost_bindings(&mut self, outcome: &mut Outcome) {
         let ended = match &outcome.event {
             Event::Expired { session, node } => Some((*session, *node)),
             Event::Opened { replaced, node, .. } => replaced.map(|session| (session, *node)),
             Event::Replied { session, serial, .. } => {
-                self.lost_bindings.settle(*session, *serial);
+                self.lost_bindings.batch_applied(*session, *serial);
                 None
             }
             Event::Stale { .. } | Event::Gap { .. } | Event::NoSession { .. } | Event::Nothing => {
@@ -114,7 +116,7 @@ impl Inner {
             }
         };
         if let Some((session, _)) = ended {
-            self.lost_bindings.gather(session, &outcome.taken);
+            self.lost_bindings.session_ended(session, &outcome.taken);
         }
         if !outcome.taken.is_empty() {
             let is_own = ended.is_some_and(|(_, node)| node == self.node);
@@ -131,34 +133,34 @@ impl Inner {
         let Some(batch) = self.batches.pop_front() else {
             return;
         };
-        if !batch.pieces.is_empty() {
-            self.lost_bindings.put_back(batch.pieces, replies);
-            return self.tell_renewal();
+        if !batch.restores.is_empty() {
+            self.lost_bindings.record_replies(batch.restores, replies);
+            return self.notify_renewal();
         }
         let mut rest = replies;
         for share in batch.shares {
-            let (mine, others) = rest.split_at(share.count.min(rest.len()));
+            let (head, others) = rest.split_at(share.count.min(rest.len()));
             rest = others;
             let wait =
-                if let Some(Reply::Blocked(wait)) = mine.last() { Some(*wait) } else { None };
+                if let Some(Reply::Blocked(wait)) = head.last() { Some(*wait) } else { None };
             if let Some(wait) = wait {
-                let (served, arrival) = oneshot::channel();
-                self.blocked.insert(wait, served);
-                self.arrivals.insert(wait, arrival);
+                let (sender, receiver) = oneshot::channel();
+                self.blocked.insert(wait, sender);
+                self.receivers.insert(wait, receiver);
             }
             // A caller that went away needs no answer, but its wait must not keep an element from
             // another client.
-            let is_gone = share.done.is_none_or(|done| done.send(Ok(mine.to_vec())).is_err());
+            let is_gone = share.done.is_none_or(|done| done.send(Ok(head.to_vec())).is_err());
             if let Some(wait) = wait.filter(|_| is_gone) {
                 self.blocked.remove(&wait);
-                self.arrivals.remove(&wait);
+                self.receivers.remove(&wait);
                 self.receipts.abandon(wait);
             }
         }
     }
 
     fn fail_first(&mut self, error: &Error) {
-        if self.batches.front().is_some_and(|batch| !batch.pieces.is_empty()) {
+        if self.batches.front().is_some_and(|batch| !batch.restores.is_empty()) {
             // It was applied; what it replied is not known any more.
             return self.complete_first(&[]);
         }
@@ -168,12 +170,12 @@ impl Inner {
     }
 }
 
-impl Pending {
+impl PendingWrites {
     pub(crate) fn new(
         node: NodeId,
         clients: Clients,
-        put_back_max: usize,
-        notices: Outbox,
+        restore_bytes_max: usize,
+        notices: NoticeSender,
     ) -> Self {
         let receipts = Receipts::default();
         let inner = Inner {
@@ -181,23 +183,23 @@ impl Pending {
             session: None,
             announced: None,
             nonce: 0,
-            next: 0,
+            next_serial: 0,
             batches: VecDeque::new(),
             blocked: BTreeMap::new(),
-            arrivals: BTreeMap::new(),
+            receivers: BTreeMap::new(),
             is_session_lost: false,
             is_resend_due: false,
             is_retired: false,
             lost_bindings: LostBindings::default(),
             clients,
             receipts: receipts.clone(),
-            put_back_max,
+            restore_bytes_max,
             notices,
         };
         Self {
             inner: Mutex::new(inner),
             changed: Notify::new(),
-            written: Written::default(),
+            written: WriteIndex::default(),
             receipts,
         }
     }
@@ -208,20 +210,20 @@ impl Pending {
     pub(crate) fn begin_session(&self, nonce: u64) {
         let mut inner = self.inner.lock();
         inner.nonce = nonce;
-        let (first, lost) = (inner.first(), inner.session.take());
+        let (first, lost) = (inner.first_serial(), inner.session.take());
         if let Some(session) = lost {
-            inner.lost_bindings.lose(session);
+            inner.lost_bindings.session_lost(session);
             inner.notices.put(Notice::SessionLost { session });
         }
         inner.announced = None;
         inner.is_session_lost = false;
         let batches = std::mem::take(&mut inner.batches);
         for (mut batch, serial) in batches.into_iter().zip(first..) {
-            if !batch.pieces.is_empty() {
-                let pieces = std::mem::take(&mut batch.pieces);
+            if !batch.restores.is_empty() {
+                let items = std::mem::take(&mut batch.restores);
                 match lost.filter(|_| batch.may_have_effect()) {
-                    Some(session) => inner.lost_bindings.doubt(session, serial, pieces),
-                    None => inner.lost_bindings.give_back(pieces),
+                    Some(session) => inner.lost_bindings.add_unconfirmed(session, serial, items),
+                    None => inner.lost_bindings.requeue(items),
                 }
             } else if batch.may_have_effect() {
                 batch.fail(&Error::Unknown);
@@ -263,8 +265,8 @@ impl Pending {
     }
 
     /// Where the reply to a wait comes out. Can be taken once.
-    pub(crate) fn take_arrival(&self, wait: WaitId) -> Option<Arrival> {
-        self.inner.lock().arrivals.remove(&wait)
+    pub(crate) fn take_receiver(&self, wait: WaitId) -> Option<ReplyReceiver> {
+        self.inner.lock().receivers.remove(&wait)
     }
 
     /// How many batches are under way.
@@ -281,38 +283,38 @@ impl Pending {
     /// Takes note of what the entry `index` did, in the order of the log.
     pub(crate) fn settle(&self, index: u64, mut outcome: Outcome) {
         let mut inner = self.inner.lock();
-        let mine = inner.session;
-        inner.note_lost_bindings(&mut outcome);
+        let current = inner.session;
+        inner.record_lost_bindings(&mut outcome);
         let changed = match outcome.event {
-            Event::Opened { session, nonce, .. } if nonce == inner.nonce && mine.is_none() => {
+            Event::Opened { session, nonce, .. } if nonce == inner.nonce && current.is_none() => {
                 inner.begin(session);
                 true
             }
             // Another start of this node has opened a session in place of this one's.
-            Event::Opened { replaced, .. } if mine.is_some() && replaced == mine => {
+            Event::Opened { replaced, .. } if current.is_some() && replaced == current => {
                 inner.is_session_lost = true;
                 true
             }
-            Event::Replied { session, serial, replies } if mine == Some(session) => {
+            Event::Replied { session, serial, replies } if current == Some(session) => {
                 // An earlier serial was settled when it was first applied.
-                if inner.place(serial) == Some(0) {
+                if inner.position_of(serial) == Some(0) {
                     self.written.set(index);
                     inner.complete_first(&replies);
                 }
                 true
             }
-            Event::Stale { session, serial } if mine == Some(session) => {
-                if inner.place(serial) == Some(0) {
+            Event::Stale { session, serial } if current == Some(session) => {
+                if inner.position_of(serial) == Some(0) {
                     inner.fail_first(&Error::Unknown);
                 }
                 true
             }
-            Event::Gap { session, .. } if mine == Some(session) => {
+            Event::Gap { session, .. } if current == Some(session) => {
                 inner.is_resend_due = true;
                 true
             }
             Event::NoSession { session, .. } | Event::Expired { session, .. }
-                if mine == Some(session) =>
+                if current == Some(session) =>
             {
                 inner.is_session_lost = true;
                 true
@@ -346,21 +348,21 @@ impl Pending {
             self.written.set(index);
         }
         let node = inner.node;
-        inner.lost_bindings.compare(node, before, keyspace);
+        inner.lost_bindings.apply_snapshot(node, before, keyspace);
         let nonce = inner.nonce;
         if inner.session.is_none()
             && let Some((id, _)) = keyspace.sessions().iter().find(|(_, s)| s.is_opened_by(nonce))
         {
             inner.begin(*id);
         }
-        let Some(mine) = inner.session else {
+        let Some(current) = inner.session else {
             return;
         };
-        match keyspace.sessions().get(&mine).filter(|session| session.is_opened_by(nonce)) {
+        match keyspace.sessions().get(&current).filter(|session| session.is_opened_by(nonce)) {
             None => inner.is_session_lost = true,
             Some(session) => {
-                while !inner.batches.is_empty() && inner.first() <= session.last_serial() {
-                    match session.replies_to(inner.first()).cloned() {
+                while !inner.batches.is_empty() && inner.first_serial() <= session.last_serial() {
+                    match session.replies_to(inner.first_serial()).cloned() {
                         Some(replies) => inner.complete_first(&replies),
                         None => inner.fail_first(&Error::Unknown),
                     }
@@ -371,7 +373,7 @@ impl Pending {
         let lost: Vec<_> = inner.blocked.keys().filter(|wait| lost(wait)).copied().collect();
         for wait in lost {
             if let Some(done) = inner.blocked.remove(&wait) {
-                let session = keyspace.sessions().get(&mine);
+                let session = keyspace.sessions().get(&current);
                 let served = session.and_then(|session| session.served(wait)).cloned();
                 let _gone = done.send(served.map(|reply| vec![reply]).ok_or(Error::Unknown));
             }
@@ -381,42 +383,42 @@ impl Pending {
     }
 
     /// Makes a batch of submissions; gives what is to be sent. There must be an open session.
-    pub(crate) fn add(&self, submissions: Vec<Submission>) -> Option<Outgoing> {
+    pub(crate) fn add(&self, submissions: Vec<Submission>) -> Option<OutgoingBatch> {
         let mut inner = self.inner.lock();
         let session = inner.session?;
         let mut requests = Vec::with_capacity(submissions.iter().map(|s| s.requests.len()).sum());
         let mut shares = Vec::with_capacity(submissions.len());
         for submission in submissions {
-            let Submission { requests: mut own, deadline, done, .. } = submission;
-            shares.push(Share { count: own.len(), deadline, done: Some(done) });
-            requests.append(&mut own);
+            let Submission { requests: mut part, deadline, done, .. } = submission;
+            shares.push(CallerShare { count: part.len(), deadline, done: Some(done) });
+            requests.append(&mut part);
         }
         let requests: Arc<[Request]> = requests.into();
         inner.batches.push_back(PendingBatch {
             requests: Arc::clone(&requests),
             shares,
-            is_on_way: true,
-            is_doubtful: false,
-            pieces: Vec::new(),
+            is_sent: true,
+            may_be_logged: false,
+            restores: Vec::new(),
         });
-        let serial = inner.next;
-        inner.next = inner.next.saturating_add(1);
-        let acknowledged = inner.first().saturating_sub(1);
-        Some(Outgoing { session, serial, acknowledged, requests })
+        let serial = inner.next_serial;
+        inner.next_serial = inner.next_serial.saturating_add(1);
+        let acknowledged = inner.first_serial().saturating_sub(1);
+        Some(OutgoingBatch { session, serial, acknowledged, requests })
     }
 
     /// All that is under way, in order, to be sent again.
-    pub(crate) fn all(&self) -> Vec<Outgoing> {
+    pub(crate) fn resend_all(&self) -> Vec<OutgoingBatch> {
         let mut inner = self.inner.lock();
-        let (Some(session), first) = (inner.session, inner.first()) else {
+        let (Some(session), first) = (inner.session, inner.first_serial()) else {
             return Vec::new();
         };
         inner.is_resend_due = false;
         let outgoing = inner.batches.iter_mut().zip(first..).map(|(batch, serial)| {
             // The leader may refuse this copy and still have the one before in its log.
-            batch.is_doubtful |= batch.is_on_way;
-            batch.is_on_way = true;
-            Outgoing {
+            batch.may_be_logged |= batch.is_sent;
+            batch.is_sent = true;
+            OutgoingBatch {
                 session,
                 serial,
                 acknowledged: first.saturating_sub(1),
@@ -428,13 +430,13 @@ impl Pending {
 
     /// The way to the leader ended. Batches that were sent on it may stand in the leader's log, but those from
     /// `refused_from` on surely do not, or stand there without effect because one before them is missing.
-    pub(crate) fn end_way(&self, refused_from: Option<u64>) {
+    pub(crate) fn stream_closed(&self, refused_from: Option<u64>) {
         let mut inner = self.inner.lock();
-        let first = inner.first();
+        let first = inner.first_serial();
         for (batch, serial) in inner.batches.iter_mut().zip(first..) {
             let is_refused = refused_from.is_some_and(|from| serial >= from);
-            batch.is_doubtful |= batch.is_on_way && !is_refused;
-            batch.is_on_way = false;
+            batch.may_be_logged |= batch.is_sent && !is_refused;
+            batch.is_sent = false;
         }
     }
 
@@ -452,7 +454,7 @@ impl Pending {
                     let _gone = done.send(Err(Error::Unknown));
                 }
             } else {
-                batch.drop_late(now);
+                batch.remove_expired(now);
             }
         }
     }
@@ -487,11 +489,11 @@ impl Pending {
         let was_hidden = std::mem::take(&mut inner.lost_bindings.is_hidden);
         // Otherwise the next session begins with it.
         if was_hidden && inner.session.is_some() && !inner.is_session_lost {
-            let plan = inner.lost_bindings.plan_rest(inner.put_back_max);
-            inner.next = inner.next.saturating_add(plan.len() as u64);
-            inner.batches.extend(plan.into_iter().map(restoring));
+            let plan = inner.lost_bindings.plan_hidden(inner.restore_bytes_max);
+            inner.next_serial = inner.next_serial.saturating_add(plan.len() as u64);
+            inner.batches.extend(plan.into_iter().map(restore_batch));
             inner.is_resend_due = true;
-            inner.tell_renewal();
+            inner.notify_renewal();
             self.changed.notify_one();
         }
         was_hidden
@@ -528,9 +530,9 @@ mod tests {
     }
 
     /// Asks for one write; gives where its reply comes out.
-    fn submission(field: &str, deadline: Instant) -> (Submission, Arrival) {
-        let (done, arrival) = oneshot::channel();
-        (Submission { requests: vec![hset(field)], bytes: 1, deadline, done }, arrival)
+    fn submission(field: &str, deadline: Instant) -> (Submission, ReplyReceiver) {
+        let (done, reply) = oneshot::channel();
+        (Submission { requests: vec![hset(field)], bytes: 1, deadline, done }, reply)
     }
 
     fn outcome(event: Event) -> Outcome {
@@ -538,10 +540,10 @@ mod tests {
         Outcome { event, served, taken, notifications }
     }
 
-    fn with_open_session() -> Pending {
+    fn with_open_session() -> PendingWrites {
         let (outbox, _notices) = crate::consensus::session::notices::channel();
         let node = NodeId::from_random(1);
-        let pending = Pending::new(node, Clients::default(), 1 << 20, outbox);
+        let pending = PendingWrites::new(node, Clients::default(), 1 << 20, outbox);
         pending.begin_session(7);
         let (session, replaced) = (SessionId(3), None);
         pending.settle(1, outcome(Event::Opened { session, node, nonce: 7, replaced }));
@@ -549,18 +551,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refused_second_copy_says_nothing_of_the_first() {
+    async fn a_refused_resend_leaves_the_outcome_unknown() {
         let (pending, now) = (with_open_session(), Instant::now());
         let (write, mut answer) = submission("twice", now);
         let sent = pending.add(vec![write]).unwrap();
-        assert_eq!(pending.all().len(), 1);
-        pending.end_way(Some(sent.serial));
+        assert_eq!(pending.resend_all().len(), 1);
+        pending.stream_closed(Some(sent.serial));
         pending.expire(now);
         assert_eq!(answer.try_recv().unwrap(), Err(Error::Unknown));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_surely_had_no_effect_has_none_later_and_others_of_its_batch_do() {
+    async fn expired_requests_are_removed_only_from_unlogged_batches() {
         let (pending, session) = (with_open_session(), SessionId(3));
         let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(1));
         let (first, mut late) = submission("late", now);
@@ -568,16 +570,16 @@ mod tests {
         let sent = pending.add(vec![first, second]).unwrap();
         assert_eq!(sent.requests.len(), 2);
         // Refused as a whole: it is in no log.
-        pending.end_way(Some(sent.serial));
+        pending.stream_closed(Some(sent.serial));
         pending.expire(now);
         assert_eq!(late.try_recv().unwrap(), Err(Error::TryAgain));
-        let [again] = &pending.all()[..] else { panic!("one batch") };
+        let [again] = &pending.resend_all()[..] else { panic!("one batch") };
         assert_eq!((again.serial, &again.requests[..]), (sent.serial, &[hset("early")][..]));
         // The second time it may be in a log, so that it stays as it is.
-        pending.end_way(None);
+        pending.stream_closed(None);
         pending.expire(later);
         assert_eq!(early.try_recv().unwrap(), Err(Error::Unknown));
-        assert_eq!(pending.all()[0].requests.len(), 1);
+        assert_eq!(pending.resend_all()[0].requests.len(), 1);
         let replies = [Reply::Integer(1)].into();
         pending.settle(2, outcome(Event::Replied { session, serial: 1, replies }));
         assert_eq!(pending.len(), 0);

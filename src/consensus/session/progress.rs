@@ -13,11 +13,11 @@ use tokio::sync::watch;
 #[derive(Clone, Debug)]
 pub struct Progress {
     applied: watch::Receiver<u64>,
-    written: Written,
+    written: WriteIndex,
 }
 
 impl Progress {
-    pub(crate) const fn new(applied: watch::Receiver<u64>, written: Written) -> Self {
+    pub(crate) const fn new(applied: watch::Receiver<u64>, written: WriteIndex) -> Self {
         Self { applied, written }
     }
 
@@ -47,9 +47,9 @@ impl Progress {
 
 /// The mark of this node's last write.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Written(Arc<AtomicU64>);
+pub(crate) struct WriteIndex(Arc<AtomicU64>);
 
-impl Written {
+impl WriteIndex {
     /// Sets the mark; lower than before only when the log has started anew.
     pub(crate) fn set(&self, index: u64) {
         self.0.store(index, Ordering::Release);

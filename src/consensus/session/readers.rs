@@ -30,26 +30,26 @@ pub(crate) struct Readers(Arc<Mutex<Inner>>);
 /// One who waits for some streams, until it is dropped.
 #[derive(Debug)]
 pub struct StreamWait {
-    places: Vec<(u8, Bytes)>,
+    streams: Vec<(u8, Bytes)>,
     number: u64,
-    grown: Arc<Notify>,
+    notify: Arc<Notify>,
     readers: Readers,
 }
 
 impl Readers {
     /// Begins to wait for streams of a database.
     pub(crate) fn wait(&self, database: u8, keys: impl Iterator<Item = Bytes>) -> StreamWait {
-        let (places, grown): (Vec<_>, _) =
+        let (streams, notify): (Vec<_>, _) =
             (keys.map(|key| (database, key)).collect(), Arc::<Notify>::default());
         let mut inner = self.0.lock();
         inner.last = inner.last.saturating_add(1);
         let number = inner.last;
-        for place in &places {
-            let waiting = inner.waiting.entry(place.clone()).or_default();
-            waiting.insert(number, Arc::clone(&grown));
+        for stream in &streams {
+            let waiting = inner.waiting.entry(stream.clone()).or_default();
+            waiting.insert(number, Arc::clone(&notify));
         }
         drop(inner);
-        StreamWait { places, number, grown, readers: self.clone() }
+        StreamWait { streams, number, notify, readers: self.clone() }
     }
 
     /// Wakes those who wait for one of these streams.
@@ -59,12 +59,16 @@ impl Readers {
         }
         let inner = self.0.lock();
         if grown.is_any {
-            inner.waiting.values().flat_map(BTreeMap::values).for_each(|one| one.notify_one());
+            inner
+                .waiting
+                .values()
+                .flat_map(BTreeMap::values)
+                .for_each(|reader| reader.notify_one());
             return;
         }
-        for place in grown.keys.iter().filter(|_| !inner.waiting.is_empty()) {
-            let waiting = inner.waiting.get(place).into_iter().flat_map(BTreeMap::values);
-            waiting.for_each(|one| one.notify_one());
+        for stream in grown.keys.iter().filter(|_| !inner.waiting.is_empty()) {
+            let waiting = inner.waiting.get(stream).into_iter().flat_map(BTreeMap::values);
+            waiting.for_each(|reader| reader.notify_one());
         }
     }
 }
@@ -75,18 +79,18 @@ impl StreamWait {
     /// # Cancel safety
     /// Safe.
     pub async fn grown(&self) {
-        self.grown.notified().await;
+        self.notify.notified().await;
     }
 }
 
 impl Drop for StreamWait {
     fn drop(&mut self) {
         let mut inner = self.readers.0.lock();
-        for place in &self.places {
-            if let Some(waiting) = inner.waiting.get_mut(place) {
+        for stream in &self.streams {
+            if let Some(waiting) = inner.waiting.get_mut(stream) {
                 waiting.remove(&self.number);
                 if waiting.is_empty() {
-                    inner.waiting.remove(place);
+                    inner.waiting.remove(stream);
                 }
             }
         }
@@ -104,14 +108,14 @@ mod tests {
     }
 
     #[test]
-    fn all_who_wait_for_a_stream_are_woken_once_and_leave_nothing_behind() {
+    fn readers_are_woken_once_and_unregister_on_drop() {
         let readers = Readers::default();
         let keys =
             |keys: &[&'static str]| keys.iter().copied().map(Bytes::from).collect::<Vec<_>>();
-        let one = readers.wait(0, keys(&["a", "b", "a"]).into_iter());
-        let two = readers.wait(0, keys(&["b"]).into_iter());
+        let first = readers.wait(0, keys(&["a", "b", "a"]).into_iter());
+        let second = readers.wait(0, keys(&["b"]).into_iter());
         let other = readers.wait(1, keys(&["a"]).into_iter());
-        let woken = || [&one, &two, &other].map(|wait| wait.grown().now_or_never().is_some());
+        let woken = || [&first, &second, &other].map(|wait| wait.grown().now_or_never().is_some());
         readers.wake(&grown(&["a", "c"]));
         assert_eq!(woken(), [true, false, false]);
         readers.wake(&grown(&["b"]));
@@ -120,7 +124,7 @@ mod tests {
         assert_eq!(woken(), [false; 3]);
         readers.wake(&Grown { is_any: true, ..Grown::default() });
         assert_eq!(woken(), [true; 3]);
-        drop((one, two, other));
+        drop((first, second, other));
         assert!(readers.0.lock().waiting.is_empty());
     }
 }

@@ -15,11 +15,11 @@ use crate::command::{Command, ListCommand, Operation, Reply, Request};
 use crate::ids::WaitId;
 
 /// How many waits are settled by one request.
-const TOGETHER_MAX: usize = 1024;
+const REPORT_LEN_MAX: usize = 1024;
 
 /// What became of some waits.
 #[derive(Debug, Default)]
-struct Due {
+struct WaitOutcomes {
     confirmed: Vec<WaitId>,
     abandoned: Vec<WaitId>,
 }
@@ -27,11 +27,11 @@ struct Due {
 #[derive(Debug, Default)]
 struct Inner {
     /// What is to be told. It grows only with pops that were answered, and is told with the next ones.
-    due: Due,
+    queued: WaitOutcomes,
     /// How many requests tell of it now.
-    under_way: usize,
+    in_flight: usize,
     /// When the last of them began.
-    begun: Option<Instant>,
+    last_report: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -57,8 +57,8 @@ pub struct Receipt {
 
 /// A request that is under way. Dropped before it is done, it gives back what it was to tell.
 #[derive(Debug)]
-pub(crate) struct Settling {
-    due: Due,
+pub(crate) struct ReceiptReport {
+    outcomes: WaitOutcomes,
     receipts: Receipts,
 }
 
@@ -70,12 +70,12 @@ impl Receipts {
 
     /// Notes that the client no longer waits.
     pub(crate) fn abandon(&self, wait: WaitId) {
-        self.0.inner.lock().due.abandoned.push(wait);
+        self.0.inner.lock().queued.abandoned.push(wait);
         self.0.changed.notify_one();
     }
 
     fn confirm(&self, wait: WaitId) {
-        self.0.inner.lock().due.confirmed.push(wait);
+        self.0.inner.lock().queued.confirmed.push(wait);
         self.0.changed.notify_one();
     }
 
@@ -85,44 +85,45 @@ impl Receipts {
     /// Not safe: a wait that is dropped may have taken the only sign.
     pub(crate) async fn changed(&self) -> bool {
         self.0.changed.notified().await;
-        !self.0.inner.lock().due.abandoned.is_empty()
+        !self.0.inner.lock().queued.abandoned.is_empty()
     }
 
     /// How many are confirmed, and how many abandoned, of which nothing has been told yet.
     #[cfg(test)]
-    pub(crate) fn due(&self) -> (usize, usize) {
+    pub(crate) fn queued(&self) -> (usize, usize) {
         let inner = self.0.inner.lock();
-        (inner.due.confirmed.len(), inner.due.abandoned.len())
+        (inner.queued.confirmed.len(), inner.queued.abandoned.len())
     }
 
     /// Tells whether the replicated state knows everything.
     pub(crate) fn is_settled(&self) -> bool {
         let inner = self.0.inner.lock();
-        inner.under_way == 0 && inner.due.is_empty()
+        inner.in_flight == 0 && inner.queued.is_empty()
     }
 
     /// Takes what is to be told, unless something was told within `pause`.
-    pub(crate) fn begin(&self, pause: Duration) -> Option<Settling> {
+    pub(crate) fn start_report(&self, pause: Duration) -> Option<ReceiptReport> {
         let mut inner = self.0.inner.lock();
-        if inner.due.is_empty() || inner.begun.is_some_and(|begun| begun.elapsed() < pause) {
+        if inner.queued.is_empty() || inner.last_report.is_some_and(|begun| begun.elapsed() < pause)
+        {
             return None;
         }
-        inner.begun = Some(Instant::now());
-        let mut first = |all: fn(&mut Due) -> &mut Vec<WaitId>| {
-            let all = all(&mut inner.due);
-            let rest = all.split_off(all.len().min(TOGETHER_MAX));
+        inner.last_report = Some(Instant::now());
+        let mut take = |all: fn(&mut WaitOutcomes) -> &mut Vec<WaitId>| {
+            let all = all(&mut inner.queued);
+            let rest = all.split_off(all.len().min(REPORT_LEN_MAX));
             std::mem::replace(all, rest)
         };
-        let due = Due {
-            abandoned: first(|due| &mut due.abandoned),
-            confirmed: first(|due| &mut due.confirmed),
+        let outcomes = WaitOutcomes {
+            abandoned: take(|outcomes| &mut outcomes.abandoned),
+            confirmed: take(|outcomes| &mut outcomes.confirmed),
         };
-        inner.under_way = inner.under_way.saturating_add(1);
-        Some(Settling { due, receipts: self.clone() })
+        inner.in_flight = inner.in_flight.saturating_add(1);
+        Some(ReceiptReport { outcomes, receipts: self.clone() })
     }
 }
 
-impl Due {
+impl WaitOutcomes {
     const fn is_empty(&self) -> bool {
         self.confirmed.is_empty() && self.abandoned.is_empty()
     }
@@ -154,10 +155,10 @@ impl Drop for Receipt {
     }
 }
 
-impl Settling {
+impl ReceiptReport {
     /// Makes the request that tells of it.
     pub(crate) fn request(&self) -> Request {
-        let Due { confirmed, abandoned } = &self.due;
+        let WaitOutcomes { confirmed, abandoned } = &self.outcomes;
         let (confirmed, abandoned) = (confirmed.clone(), abandoned.clone());
         let command = Command::List(ListCommand::Settle { confirmed, abandoned });
         Request::One(Operation::new(0, command))
@@ -165,16 +166,16 @@ impl Settling {
 
     /// Notes that the request has had its effect.
     pub(crate) fn done(mut self) {
-        self.due = Due::default();
+        self.outcomes = WaitOutcomes::default();
     }
 }
 
-impl Drop for Settling {
+impl Drop for ReceiptReport {
     fn drop(&mut self) {
         let mut inner = self.receipts.0.inner.lock();
-        inner.under_way = inner.under_way.saturating_sub(1);
+        inner.in_flight = inner.in_flight.saturating_sub(1);
         // To tell it twice does no harm.
-        inner.due.confirmed.append(&mut self.due.confirmed);
-        inner.due.abandoned.append(&mut self.due.abandoned);
+        inner.queued.confirmed.append(&mut self.outcomes.confirmed);
+        inner.queued.abandoned.append(&mut self.outcomes.abandoned);
     }
 }

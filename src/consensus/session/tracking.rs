@@ -25,7 +25,7 @@ const READER_COST: usize = 16;
 
 /// What a client is to drop from its cache.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Invalid {
+pub(crate) struct Invalidations {
     pub(crate) keys: BTreeSet<Bytes>,
     /// Everything. There are no keys then.
     pub(crate) is_all: bool,
@@ -37,19 +37,19 @@ pub(crate) struct Invalid {
 /// Invalidations that wait for one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    invalid: Mutex<Invalid>,
+    pending: Mutex<Invalidations>,
     is_filled: AtomicBool,
     filled: Notify,
     cut_off: Notify,
 }
 
 impl Inbox {
-    fn change(&self, change: impl FnOnce(&mut Invalid)) {
-        let mut invalid = self.invalid.lock();
-        change(&mut invalid);
-        invalid.is_all |= invalid.bytes > INBOX_MAX;
-        if invalid.is_all {
-            invalid.keys.clear();
+    fn change(&self, change: impl FnOnce(&mut Invalidations)) {
+        let mut pending = self.pending.lock();
+        change(&mut pending);
+        pending.is_all |= pending.bytes > INBOX_MAX;
+        if pending.is_all {
+            pending.keys.clear();
         }
         if !self.is_filled.swap(true, Ordering::AcqRel) {
             self.filled.notify_one();
@@ -57,25 +57,25 @@ impl Inbox {
     }
 
     pub(crate) fn put(&self, key: &Bytes) {
-        self.change(|invalid| {
-            if !invalid.is_all && invalid.keys.insert(key.clone()) {
-                invalid.bytes += key.len() + KEY_COST;
+        self.change(|pending| {
+            if !pending.is_all && pending.keys.insert(key.clone()) {
+                pending.bytes += key.len() + KEY_COST;
             }
         });
     }
 
     pub(crate) fn put_all(&self) {
-        self.change(|invalid| invalid.is_all = true);
+        self.change(|pending| pending.is_all = true);
     }
 
     /// Takes what waits.
-    pub(crate) fn take(&self) -> Option<Invalid> {
+    pub(crate) fn take(&self) -> Option<Invalidations> {
         if !self.is_filled.load(Ordering::Acquire) {
             return None;
         }
-        let mut invalid = self.invalid.lock();
+        let mut pending = self.pending.lock();
         self.is_filled.store(false, Ordering::Release);
-        Some(std::mem::take(&mut *invalid))
+        Some(std::mem::take(&mut *pending))
     }
 
     /// Waits until there is something to take. Only one task may wait.
@@ -87,7 +87,7 @@ impl Inbox {
 
     /// Tells whether the node has lost the leader since the last [`Inbox::take`].
     pub(crate) fn is_cut_off(&self) -> bool {
-        self.invalid.lock().is_cut_off
+        self.pending.lock().is_cut_off
     }
 
     /// Waits until that is so.
@@ -101,7 +101,7 @@ impl Inbox {
 /// All clients of this node that cache.
 #[derive(Debug, Default)]
 pub(crate) struct Trackers {
-    is_any: AtomicBool,
+    has_clients: AtomicBool,
     table: Mutex<Table>,
 }
 
@@ -115,7 +115,7 @@ struct Table {
     keys: BTreeMap<Bytes, Vec<u64>>,
     bytes: usize,
     /// The key that was last dropped from a full table.
-    dropped: Bytes,
+    last_evicted: Bytes,
     prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
     /// The writes under way of clients that are not told of their own.
     writes: BTreeMap<u64, VecDeque<Request>>,
@@ -142,21 +142,21 @@ impl Table {
             self.bytes += key.len() + KEY_COST;
         }
         if let Some(readers) = self.keys.get_mut(key)
-            && let Err(place) = readers.binary_search(&reader)
+            && let Err(index) = readers.binary_search(&reader)
         {
-            readers.insert(place, reader);
+            readers.insert(index, reader);
             self.bytes += READER_COST;
         }
     }
 
     /// Invalidates keys in turn until the table fits.
-    fn fit(&mut self) {
+    fn evict_excess(&mut self) {
         while self.bytes > TABLE_MAX {
-            let behind = (Bound::Excluded(&self.dropped), Bound::Unbounded);
-            let next = self.keys.range::<Bytes, _>(behind).chain(&self.keys).next();
+            let after = (Bound::Excluded(&self.last_evicted), Bound::Unbounded);
+            let next = self.keys.range::<Bytes, _>(after).chain(&self.keys).next();
             let Some(key) = next.map(|(key, _)| key.clone()) else { return };
             self.invalidate(&key, None);
-            self.dropped = key;
+            self.last_evicted = key;
         }
     }
 
@@ -181,20 +181,20 @@ impl Trackers {
         table.last_id += 1;
         let (id, inbox) = (table.last_id, Arc::<Inbox>::default());
         table.inboxes.insert(id, Arc::clone(&inbox));
-        self.is_any.store(true, Ordering::SeqCst);
+        self.has_clients.store(true, Ordering::SeqCst);
         let is_watched = std::mem::replace(&mut table.is_watched, true);
         (Tracker { trackers: Arc::clone(self), id, inbox, prefixes: Vec::new() }, !is_watched)
     }
 
     /// Tells that task whether it is still needed. If not, the next client starts another.
-    pub(crate) fn stays_watched(&self) -> bool {
+    pub(crate) fn keep_watching(&self) -> bool {
         let mut table = self.table.lock();
         table.is_watched = !table.inboxes.is_empty();
         table.is_watched
     }
 
-    pub(crate) fn is_any(&self) -> bool {
-        self.is_any.load(Ordering::SeqCst)
+    pub(crate) fn has_clients(&self) -> bool {
+        self.has_clients.load(Ordering::SeqCst)
     }
 
     /// How many clients, keys and prefixes there are.
@@ -204,9 +204,9 @@ impl Trackers {
     }
 
     /// Tells what an entry has changed. `own` has its requests if they are from this node.
-    pub(crate) fn tell(&self, changes: &Changes, own: &[Request]) {
+    pub(crate) fn invalidate(&self, changes: &Changes, local: &[Request]) {
         let mut table = self.table.lock();
-        let writers: Vec<_> = own.iter().map(|request| table.writer_of(request)).collect();
+        let writers: Vec<_> = local.iter().map(|request| table.writer_of(request)).collect();
         if changes.is_all {
             return table.invalidate_all();
         }
@@ -214,21 +214,21 @@ impl Trackers {
             let writer = request.and_then(|request| *writers.get(request)?);
             table.invalidate(key, writer);
             let prefixes = table.prefixes.iter().filter(|(prefix, _)| key.starts_with(prefix));
-            let told = prefixes.flat_map(|(_, ids)| ids).filter(|id| Some(**id) != writer);
-            told.filter_map(|id| table.inboxes.get(id)).for_each(|inbox| inbox.put(key));
+            let targets = prefixes.flat_map(|(_, ids)| ids).filter(|id| Some(**id) != writer);
+            targets.filter_map(|id| table.inboxes.get(id)).for_each(|inbox| inbox.put(key));
         }
     }
 
     /// Tells all clients that any key may have changed.
-    pub(crate) fn tell_all(&self) {
+    pub(crate) fn invalidate_all(&self) {
         self.table.lock().invalidate_all();
     }
 
     /// The same, because this node may be missing writes.
-    pub(crate) fn tell_cut_off(&self) {
+    pub(crate) fn mark_cut_off(&self) {
         let mut table = self.table.lock();
         for inbox in table.inboxes.values() {
-            inbox.change(|invalid| (invalid.is_all, invalid.is_cut_off) = (true, true));
+            inbox.change(|pending| (pending.is_all, pending.is_cut_off) = (true, true));
             inbox.cut_off.notify_one();
         }
         (table.keys, table.bytes) = (BTreeMap::new(), 0);
@@ -248,10 +248,10 @@ impl Tracker {
     /// Asks for the next change of each key. Call it before the keys are read, and pass on no invalidation until the reply is
     /// on its way: a change between this call and the read ends the tracking of its key.
     pub(crate) fn track(&self, keys: &[Bytes]) {
-        for some in keys.chunks(256) {
+        for chunk in keys.chunks(256) {
             let mut table = self.trackers.table.lock();
-            some.iter().for_each(|key| table.add(key, self.id));
-            table.fit();
+            chunk.iter().for_each(|key| table.add(key, self.id));
+            table.evict_excess();
         }
     }
 
@@ -300,7 +300,7 @@ impl Drop for Tracker {
         // Otherwise its keys stay until they change or the table is full.
         if table.inboxes.is_empty() {
             table.invalidate_all();
-            self.trackers.is_any.store(false, Ordering::SeqCst);
+            self.trackers.has_clients.store(false, Ordering::SeqCst);
         }
     }
 }
@@ -310,22 +310,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_the_table_or_an_inbox_is_invalidated() {
+    fn overflowing_the_table_or_an_inbox_invalidates_keys() {
         let trackers = Arc::<Trackers>::default();
         let (tracker, _) = trackers.open();
         let key = |number: usize| Bytes::from(format!("{number:04}").repeat(16_000));
         let mut dropped = 0;
         for number in 0..600 {
             tracker.track(&[key(number)]);
-            dropped += tracker.inbox.take().map_or(0, |invalid| invalid.keys.len());
+            dropped += tracker.inbox.take().map_or(0, |pending| pending.keys.len());
         }
         assert!(dropped > 0 && trackers.table.lock().bytes <= TABLE_MAX);
         assert_eq!(trackers.counts(), [1, 600 - dropped, 0]);
 
         tracker.track(&(600..700).map(key).collect::<Vec<_>>());
-        let invalid = tracker.inbox.take().unwrap();
-        assert!(invalid.is_all && invalid.keys.is_empty());
+        let pending = tracker.inbox.take().unwrap();
+        assert!(pending.is_all && pending.keys.is_empty());
         drop(tracker);
-        assert_eq!((trackers.counts(), trackers.is_any()), ([0; 3], false));
+        assert_eq!((trackers.counts(), trackers.has_clients()), ([0; 3], false));
     }
 }

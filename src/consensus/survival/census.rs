@@ -30,7 +30,7 @@ const PAUSE_PER_PROBE: Duration = Duration::from_millis(20);
 
 /// What the node knows from its seeds and from gossip.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Surroundings {
+pub(crate) struct DiscoveryState {
     /// Whether each seed has answered, or has long been silent.
     pub(crate) is_settled: bool,
     pub(crate) silent_seeds: Vec<SocketAddr>,
@@ -45,15 +45,15 @@ pub(crate) struct Surroundings {
 /// The state of the task.
 #[derive(Debug, Default)]
 pub(crate) struct Census {
-    pub(crate) surroundings: Mutex<Surroundings>,
+    pub(crate) discovery: Mutex<DiscoveryState>,
     /// The last verdict, and since when it has stood.
     verdict: Mutex<Option<(Verdict, Instant)>>,
     /// Since when this node has had no leader.
-    unled_since: Mutex<Option<Instant>>,
+    leaderless_since: Mutex<Option<Instant>>,
     /// The state that this node had when it last left an incarnation.
-    pub(super) left: Mutex<Option<Record>>,
+    pub(super) former_state: Mutex<Option<Record>>,
     /// Whether the last verdict has taken `left` into account.
-    has_seen_left: AtomicBool,
+    saw_former_state: AtomicBool,
     /// Whether the only voter must not elect itself yet.
     pub(crate) holds_election: AtomicBool,
     /// Set when this node has continued with a state that may be old.
@@ -65,7 +65,7 @@ impl Census {
         self.verdict.lock().as_ref().map(|(verdict, _)| verdict.clone())
     }
 
-    pub(super) fn forget(&self) {
+    pub(super) fn clear_verdict(&self) {
         *self.verdict.lock() = None;
     }
 
@@ -84,14 +84,14 @@ impl Census {
     }
 
     /// Returns for how long this node has had no leader.
-    pub(super) fn unled_for(&self, is_led: bool) -> Duration {
-        let mut since = self.unled_since.lock();
-        *since = (!is_led).then(|| since.unwrap_or_else(Instant::now));
+    pub(super) fn leaderless_for(&self, has_leader: bool) -> Duration {
+        let mut since = self.leaderless_since.lock();
+        *since = (!has_leader).then(|| since.unwrap_or_else(Instant::now));
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Stores a verdict, and returns for how long it has stood.
-    fn note(&self, verdict: &Verdict) -> Duration {
+    fn set_verdict(&self, verdict: &Verdict) -> Duration {
         let mut last = self.verdict.lock();
         last.take_if(|(last, _)| last != verdict);
         last.get_or_insert_with(|| (verdict.clone(), Instant::now())).1.elapsed()
@@ -104,14 +104,14 @@ pub(crate) async fn run(shared: Arc<Survival>) {
         let is_member = shared.replica.is_member();
         beat::next(if is_member { MEMBER_INTERVAL } else { OUTSIDER_INTERVAL }).await;
         let Some(targets) = targets(&shared) else {
-            shared.census.forget();
+            shared.census.clear_verdict();
             continue;
         };
-        let view = take(&shared, &targets).await;
+        let view = gather(&shared, &targets).await;
         let verdict = decide(&view);
-        let age = shared.census.note(&verdict);
-        let has_seen_left = view.own.report.records.iter().any(|it| it.kind == Kind::Memory);
-        shared.census.has_seen_left.store(has_seen_left, Ordering::SeqCst);
+        let age = shared.census.set_verdict(&verdict);
+        let saw_former = view.local.report.records.iter().any(|it| it.kind == Kind::Memory);
+        shared.census.saw_former_state.store(saw_former, Ordering::SeqCst);
         match verdict {
             Verdict::Join(cluster) => split::join(&shared, &view, &cluster, age).await,
             Verdict::Resume(plan) => resume::attempt(&shared, view, &plan, age).await,
@@ -124,58 +124,59 @@ pub(crate) async fn run(shared: Arc<Survival>) {
 
 /// Returns the nodes to ask, or `None` if there is nothing to decide.
 fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
-    let (replica, is_led) = (&shared.replica, shared.has_leader());
-    let (own, unled) = (replica.links.history(), shared.census.unled_for(is_led));
+    let (replica, has_leader) = (&shared.replica, shared.has_leader());
+    let (history, leaderless) = (replica.links.history(), shared.census.leaderless_for(has_leader));
     let living = || shared.living.lock().clone();
-    if is_led {
-        shared.promises.settle(replica);
+    if has_leader {
+        shared.promises.clear_lineage(replica);
         let is_rival = |other: &&Candidate| match other.formation {
-            Some(its) => its != own.formation && !own.formation.succeeds(its),
-            None => own.is_provisional(),
+            Some(id) => id != history.formation && !history.formation.succeeds(id),
+            None => history.is_provisional(),
         };
         let rivals: Vec<_> = shared.living.lock().iter().filter(is_rival).cloned().collect();
         return (!rivals.is_empty()).then_some(rivals);
     }
-    if replica.is_formed() {
+    if replica.has_entries() {
         // An ordinary election is over by then.
-        return (unled >= MEMBER_INTERVAL).then(living);
+        return (leaderless >= MEMBER_INTERVAL).then(living);
     }
     let is_remembered = replica.state.awaited_snapshot().is_some()
         || !shared.machine_records().is_empty()
-        || !shared.census.surroundings.lock().stored.is_empty();
+        || !shared.census.discovery.lock().stored.is_empty();
     Some(if is_remembered { living() } else { Vec::new() })
 }
 
 /// Asks `targets`, and returns the view.
-pub(crate) async fn take(shared: &Survival, targets: &[Candidate]) -> View {
+pub(crate) async fn gather(shared: &Survival, targets: &[Candidate]) -> View {
     let (replica, suspects) = (&shared.replica, proof::suspects(shared));
     let ask = async |other: &Candidate| {
         let (node, placement) = (other.node, other.placement.clone());
         let report = shared.probe((node, &placement), &suspects).await?;
-        shared.complete(Peer { node, placement, report }, None).await
+        shared.complete_legacy(Peer { node, placement, report }, None).await
     };
     let others: Vec<_> = join_all(targets.iter().map(ask)).await.into_iter().flatten().collect();
-    let own = shared.own_peer(&suspects).await;
-    let dead = shared.proofs.learn(replica, &suspects, others.iter().chain([&own]));
-    let surroundings = shared.census.surroundings.lock().clone();
-    let (is_member, waited) = (replica.is_member(), shared.census.unled_for(shared.has_leader()));
+    let local = shared.local_peer(&suspects).await;
+    let dead = shared.proofs.update(replica, &suspects, others.iter().chain([&local]));
+    let discovery = shared.census.discovery.lock().clone();
+    let (is_member, waited) =
+        (replica.is_member(), shared.census.leaderless_for(shared.has_leader()));
     // A member does not count the time in which it was stalled.
     let silence = if is_member { shared.loss.silence_so_far() } else { waited };
     let living = shared.living.lock().iter().map(|other| other.node).collect();
     let is_late = |it: &&Candidate| {
-        surroundings.stored.contains_key(&it.node) && others.iter().all(|peer| peer.node != it.node)
+        discovery.stored.contains_key(&it.node) && others.iter().all(|peer| peer.node != it.node)
     };
     let late = targets.iter().filter(is_late).map(|it| it.placement.clone()).collect();
     View {
-        own,
+        local,
         others,
         living,
         dead,
         sessions: shared.requests.members().into_iter().filter(|_| is_member).collect(),
-        silent_seeds: surroundings.silent_seeds,
+        silent_seeds: discovery.silent_seeds,
         late,
-        is_expired: waited.saturating_add(surroundings.waited) >= surroundings.keep_state,
-        is_forced: replica.own.conduct.continue_after.is_some_and(|after| silence >= after),
+        is_expired: waited.saturating_add(discovery.waited) >= discovery.keep_state,
+        is_forced: replica.local.policy.continue_after.is_some_and(|after| silence >= after),
     }
 }
 
@@ -190,19 +191,19 @@ impl Survival {
 
     /// Returns whether this node has dropped its log, and still has that state in memory.
     pub(crate) fn has_left_state(&self) -> bool {
-        self.replica.state.awaited_snapshot().is_some() && self.census.left.lock().is_some()
+        self.replica.state.awaited_snapshot().is_some() && self.census.former_state.lock().is_some()
     }
 
     /// Returns whether a node without a cluster may enter that of `member`.
     pub(super) fn may_join(&self, member: &Candidate, formation: FormationId) -> bool {
         let is_covered =
             |it: &Record| it.formation() == formation || formation.succeeds(it.formation());
-        let left = self.left_record();
-        let is_informed = left.is_none() || self.census.has_seen_left.load(Ordering::SeqCst);
+        let former = self.former_record();
+        let is_informed = former.is_none() || self.census.saw_former_state.load(Ordering::SeqCst);
         let verdict = self.census.verdict().filter(|_| is_informed);
         // Release 0.2.0 answers no probe, and never yields.
         self.replica.links.peers.traits(member.node).is_none()
             || matches!(verdict, Some(Verdict::Join(it)) if it.formation == formation)
-            || self.machine_records().iter().chain(&left).all(is_covered)
+            || self.machine_records().iter().chain(&former).all(is_covered)
     }
 }

@@ -17,9 +17,9 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::moved;
+use super::moved_nodes;
 use super::shared::Survival;
-use super::silence::LOOK;
+use super::silence::POLL_INTERVAL;
 use crate::command::{Action, Level};
 use crate::consensus::replica::raft::Vote;
 use crate::consensus::replica::state::SessionPeers;
@@ -30,81 +30,85 @@ use crate::keyspace::Keyspace;
 use crate::time::beat;
 
 /// After how long a death is told again to the same leader.
-const AGAIN: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a voter may take to tell where its log ends before a leader is succeeded without its word.
-const TELL_MAX: Duration = Duration::from_millis(50);
+const CALL_TIMEOUT: Duration = Duration::from_millis(50);
 /// How long the voter with most is asked to stand before the one that sees to it stands itself.
-const HEIR_MAX: Duration = Duration::from_millis(100);
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long the locks are looked at again and again after something has happened to them.
-const ALERT: Duration = Duration::from_millis(100);
+const FAST_POLL_WINDOW: Duration = Duration::from_millis(100);
 /// How long the kernel takes to let a lock go after it has told that its file is closed.
-const LET_GO: Duration = Duration::from_millis(1);
+const UNLOCK_DELAY: Duration = Duration::from_millis(1);
 /// How often the locks are looked at though nothing tells of a change.
-const CALM: Duration = Duration::from_millis(500);
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between checks that the lock file still exists.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 /// How often this process makes its own lock file young.
-const RENEW: Duration = Duration::from_secs(3600);
+const TOUCH_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Takes the word of another node that the process of a session is dead.
-pub(crate) async fn take(shared: &Survival, session: SessionId, is_durable: bool) -> Answer {
+pub(crate) async fn handle_report(
+    shared: &Survival,
+    session: SessionId,
+    is_durable: bool,
+) -> Answer {
     if !shared.replica.is_leader() {
         return Answer::NotLeader { leader: shared.observers.leader() };
     }
     // Release 0.2.0 takes any old lock file for a proof.
     let is_doubtful = is_durable && shared.replica.state.with(Keyspace::level) < Level::V0_3;
     if let Some(node) = shared.replica.state.node_of(session).filter(|_| is_doubtful)
-        && moved::answers(shared, node).await
+        && moved_nodes::is_reachable(shared, node).await
     {
         return Answer::Refused { reason: format!("node {node} answers") };
     }
-    end(shared, session, is_durable).await;
+    end_session(shared, session, is_durable).await;
     Answer::Done
 }
 
-async fn end(shared: &Survival, session: SessionId, is_durable: bool) {
+async fn end_session(shared: &Survival, session: SessionId, is_durable: bool) {
     let node =
         shared.replica.state.with(|keyspace| keyspace.sessions().get(&session).map(|s| s.node));
     let Some(node) = node.filter(|node| *node != shared.replica.node) else {
         return;
     };
     if !is_durable {
-        shared.voters.memory.note_gone(node);
+        shared.voters.tracker.record_dead(node);
     }
     tracing::warn!(%session, %node, "ending the session of a process that is proven dead");
     // Without a quorum it is not answered; then it is proposed again later.
-    let _late = timeout(AGAIN, shared.requests.propose(Action::Expire { session })).await;
+    let _late = timeout(REPORT_INTERVAL, shared.requests.propose(Action::Expire { session })).await;
 }
 
 /// When the locks are looked at.
-struct Pace {
+struct LockPoller {
     locks: host::Watch,
     sessions: watch::Receiver<SessionPeers>,
     /// Until when something may still come of what has happened to the locks.
-    alert: Instant,
+    poll_until: Instant,
 }
 
-impl Pace {
-    async fn next(&mut self, shared: &Survival, vote: Option<Vote>, is_anybody_dead: bool) {
-        if is_anybody_dead || Instant::now() < self.alert {
-            return sleep(LOOK).await;
+impl LockPoller {
+    async fn next(&mut self, shared: &Survival, vote: Option<Vote>, has_dead: bool) {
+        if has_dead || Instant::now() < self.poll_until {
+            return sleep(POLL_INTERVAL).await;
         }
         tokio::select! {
             () = self.locks.changed() => {
-                self.alert = Instant::now() + ALERT;
-                sleep(LET_GO).await;
+                self.poll_until = Instant::now() + FAST_POLL_WINDOW;
+                sleep(UNLOCK_DELAY).await;
             }
             // A process may have died before its session was open.
             _ = self.sessions.changed() => {}
             // The lock of a new leader must be seen held before it can prove a death.
-            () = other_vote(shared, vote) => {}
-            () = beat::next(CALM) => {}
+            () = vote_changed(shared, vote) => {}
+            () = beat::next(IDLE_INTERVAL) => {}
         }
     }
 }
 
 /// Waits until this node has another vote. An engine that has stopped tells of none.
-async fn other_vote(shared: &Survival, vote: Option<Vote>) {
+async fn vote_changed(shared: &Survival, vote: Option<Vote>) {
     let mut metrics = shared.replica.raft().server_metrics();
     while Some(metrics.borrow_watched().vote) == vote {
         if metrics.changed().await.is_err() {
@@ -122,7 +126,7 @@ fn leadership(shared: &Survival) -> (Vote, Option<NodeId>) {
 
 /// Looks at the locks. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
-    tokio::join!(end_sessions(Arc::clone(&shared)), moved::run(&shared), keep_lock(&shared));
+    tokio::join!(end_sessions(Arc::clone(&shared)), moved_nodes::run(&shared), keep_lock(&shared));
 }
 
 /// Protects this process's lock file from sweepers of temporary files.
@@ -135,7 +139,7 @@ async fn keep_lock(shared: &Survival) {
         {
             tracing::warn!(%error, "the lock file of this process is gone, and cannot be created again");
         }
-        if renewed.elapsed() > RENEW {
+        if renewed.elapsed() > TOUCH_INTERVAL {
             renewed = Instant::now();
             host.renew();
         }
@@ -144,31 +148,33 @@ async fn keep_lock(shared: &Survival) {
 
 async fn end_sessions(shared: Arc<Survival>) {
     let (locks, sessions) = (shared.replica.links.host.watch(), shared.replica.state.sessions());
-    let mut pace = Pace { locks, sessions, alert: Instant::now() };
-    let mut is_anybody_dead = false;
-    let mut told: BTreeMap<SessionId, (NodeId, Instant)> = BTreeMap::new();
-    let mut tried = None;
+    let mut poller = LockPoller { locks, sessions, poll_until: Instant::now() };
+    let mut has_dead = false;
+    let mut reported: BTreeMap<SessionId, (NodeId, Instant)> = BTreeMap::new();
+    let mut attempt = None;
     let mut seen_alive = BTreeSet::new();
-    let (mut last_vote, mut led_here) = (None, None);
+    let (mut last_vote, mut verified_vote) = (None, None);
     loop {
-        pace.next(&shared, last_vote, is_anybody_dead).await;
+        poller.next(&shared, last_vote, has_dead).await;
         // In this order: the lock's holder is then the process that won this vote, or a later one.
         let (vote, leader) = leadership(&shared);
         if leader.is_some_and(|id| shared.replica.links.host.evidence(id) == Evidence::Alive) {
-            led_here = Some(vote);
+            verified_vote = Some(vote);
         }
         last_vote = Some(vote);
         let open = shared.replica.state.sessions().borrow().clone();
-        told.retain(|session, (_, at)| open.contains_key(session) && at.elapsed() < AGAIN);
-        let dead = look(&shared, &open, &mut seen_alive);
-        is_anybody_dead = !dead.is_empty();
+        reported.retain(|session, (_, at)| {
+            open.contains_key(session) && at.elapsed() < REPORT_INTERVAL
+        });
+        let dead = find_dead(&shared, &open, &mut seen_alive);
+        has_dead = !dead.is_empty();
         shared.dead.send_if_modified(|known| {
             let now: BTreeSet<NodeId> = dead.iter().map(|(_, node, _)| *node).collect();
             let is_new = *known != now;
             *known = now;
             is_new
         });
-        succeed(&shared, &dead, led_here, &mut tried).await;
+        replace_dead_leader(&shared, &dead, verified_vote, &mut attempt).await;
         for (session, _, is_durable) in dead {
             let is_leader = shared.replica.is_leader();
             let leader = if is_leader {
@@ -178,18 +184,18 @@ async fn end_sessions(shared: Arc<Survival>) {
             };
             // A leader that was elected since, as after the death of the last one, hears of it at once.
             let Some(leader) =
-                leader.filter(|id| told.get(&session).is_none_or(|(to, _)| to != id))
+                leader.filter(|id| reported.get(&session).is_none_or(|(to, _)| to != id))
             else {
                 continue;
             };
-            if is_leader && !shared.observers.is_led() {
+            if is_leader && !shared.observers.has_live_leader() {
                 continue;
             }
-            told.insert(session, (leader, Instant::now()));
+            reported.insert(session, (leader, Instant::now()));
             if is_leader {
-                end(&shared, session, is_durable).await;
+                end_session(&shared, session, is_durable).await;
             } else {
-                tell(&shared, session, is_durable).await;
+                report_to_leader(&shared, session, is_durable).await;
             }
         }
     }
@@ -197,7 +203,7 @@ async fn end_sessions(shared: Arc<Survival>) {
 
 /// The sessions of other nodes whose processes have ended, and whether the nodes keep their state. `seen_alive` has the sessions that
 /// were open while their node held its lock here: that holder was their process, or a later one.
-fn look(
+fn find_dead(
     shared: &Survival,
     open: &SessionPeers,
     seen_alive: &mut BTreeSet<SessionId>,
@@ -226,17 +232,17 @@ fn look(
 ///
 /// This election ignores the leader's lease. So a leader with a data folder counts as dead only under `led_here`, the last vote under
 /// which it was seen to hold its lock. It may have won a later one on another host.
-async fn succeed(
+async fn replace_dead_leader(
     shared: &Survival,
     dead: &[(SessionId, NodeId, bool)],
-    led_here: Option<Vote>,
-    tried: &mut Option<(Vote, NodeId, Instant)>,
+    verified_vote: Option<Vote>,
+    attempt: &mut Option<(Vote, NodeId, Instant)>,
 ) {
     let is_dead = |id: &NodeId| dead.iter().any(|(_, node, _)| node == id);
     let raft = shared.replica.raft();
     let (vote, leader) = leadership(shared);
     let is_leader_dead = dead.iter().any(|(_, node, is_durable)| {
-        Some(*node) == leader && (!is_durable || led_here == Some(vote))
+        Some(*node) == leader && (!is_durable || verified_vote == Some(vote))
     });
     let voters = shared.replica.voters();
     let is_majority_alive = voters.iter().filter(|id| !is_dead(id)).count() > voters.len() / 2;
@@ -249,39 +255,39 @@ async fn succeed(
     if !is_due {
         return;
     }
-    let most = furthest(shared, voters.into_iter().filter(|id| !is_dead(id))).await;
-    let first = tried.filter(|(of, heir, _)| (*of, *heir) == (vote, most));
-    let (.., since) = *tried.insert(first.unwrap_or((vote, most, Instant::now())));
+    let best = best_candidate(shared, voters.into_iter().filter(|id| !is_dead(id))).await;
+    let first = attempt.filter(|(under, candidate, _)| (*under, *candidate) == (vote, best));
+    let (.., since) = *attempt.insert(first.unwrap_or((vote, best, Instant::now())));
     // Another that does not stand, as when its disk hangs, is not waited for.
-    let heir = if since.elapsed() < HEIR_MAX { most } else { shared.replica.node };
-    tracing::info!(?leader, %heir, "the leader is proven dead: having a voter stand for election");
-    let handed_over = TransferLeaderRequest::new(vote, heir, None);
-    if heir == shared.replica.node {
+    let candidate = if since.elapsed() < SUCCESSOR_TIMEOUT { best } else { shared.replica.node };
+    tracing::info!(?leader, %candidate, "the leader is proven dead: having a voter stand for election");
+    let transfer = TransferLeaderRequest::new(vote, candidate, None);
+    if candidate == shared.replica.node {
         // A stopped engine is reported where it stops.
-        let _stopped = raft.handle_transfer_leader(handed_over).await;
-    } else if let Some(placement) = shared.observers.placement_of(heir) {
-        let peer = shared.replica.links.peer(heir, &placement);
+        let _stopped = raft.handle_transfer_leader(transfer).await;
+    } else if let Some(placement) = shared.observers.placement_of(candidate) {
+        let peer = shared.replica.links.peer(candidate, &placement);
         // It is handed over again as long as nothing comes of it.
         let _late =
-            shared.replica.links.call(&peer, &Call::TransferLeader(handed_over), TELL_MAX).await;
+            shared.replica.links.call(&peer, &Call::TransferLeader(transfer), CALL_TIMEOUT).await;
     }
 }
 
 /// The voter with most in its log, this one before others that have as much.
-async fn furthest(shared: &Survival, voters: impl Iterator<Item = NodeId>) -> NodeId {
+async fn best_candidate(shared: &Survival, voters: impl Iterator<Item = NodeId>) -> NodeId {
     let last_of = async |voter: NodeId| {
         let peer = shared.replica.links.peer(voter, &shared.observers.placement_of(voter)?);
-        let told = shared.replica.links.call(&peer, &Call::Survey, TELL_MAX).await.ok()?;
-        let Answer::Surveyed { last, .. } = told else { return None };
+        let reply = shared.replica.links.call(&peer, &Call::Survey, CALL_TIMEOUT).await.ok()?;
+        let Answer::Surveyed { last, .. } = reply else { return None };
         Some((last, voter))
     };
-    let told = join_all(voters.filter(|id| *id != shared.replica.node).map(last_of)).await;
-    let own = shared.replica.last_log_id().await;
-    let most = told.into_iter().flatten().filter(|(last, _)| *last > own).max();
-    most.map_or(shared.replica.node, |(_, voter)| voter)
+    let replies = join_all(voters.filter(|id| *id != shared.replica.node).map(last_of)).await;
+    let local = shared.replica.last_log_id().await;
+    let best = replies.into_iter().flatten().filter(|(last, _)| *last > local).max();
+    best.map_or(shared.replica.node, |(_, voter)| voter)
 }
 
-async fn tell(shared: &Survival, session: SessionId, is_durable: bool) {
+async fn report_to_leader(shared: &Survival, session: SessionId, is_durable: bool) {
     let Some((leader, placement)) = shared.observers.leader() else {
         return;
     };
@@ -292,5 +298,5 @@ async fn tell(shared: &Survival, session: SessionId, is_durable: bool) {
     let peer = shared.replica.links.peer(leader, &placement);
     let call = Call::Dead { session, is_durable };
     // It is told again while the session is open.
-    let _answer = shared.replica.links.call(&peer, &call, AGAIN).await;
+    let _answer = shared.replica.links.call(&peer, &call, REPORT_INTERVAL).await;
 }

@@ -1,6 +1,6 @@
 //! Bootstraps a cluster, or joins an existing one.
 //!
-//! Has the steps of a node that is in no cluster. `node/fleet/founding.rs` decides when it may
+//! Has the steps of a node that is in no cluster. `node/fleet/bootstrap.rs` decides when it may
 //! bootstrap. Invariants: a founder has the promise of every node that it can reach; a member of a
 //! cluster gives no promise.
 
@@ -19,10 +19,10 @@ use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
 
 /// How long one call of a bootstrap may take.
-const CALL_MAX: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many members are asked for the settings of their cluster at once.
-const ASKED_MAX: usize = 16;
+const SETTINGS_FANOUT: usize = 16;
 
 /// What a bootstrap waits for, and how many of those vote; the others follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct Expect {
 
 /// Forms a cluster of this node alone.
 pub(crate) async fn form_alone(shared: &Survival) -> Result<(), Error> {
-    if shared.replica.is_formed() {
+    if shared.replica.has_entries() {
         return Ok(());
     }
     let formation = shared.new_formation();
@@ -49,10 +49,10 @@ async fn initialize(
     origin: Origin,
     members: BTreeMap<NodeId, Placement>,
 ) -> Result<(), Error> {
-    let own = *shared.replica.state.followed.borrow();
-    shared.replica.enter(formation, own);
+    let settings = *shared.replica.state.settings.borrow();
+    shared.replica.enter(formation, settings);
     shared.learn_history(&History::new(formation, origin));
-    shared.requests.features.found();
+    shared.requests.features.skip_wait();
     let count = members.len();
     if shared.replica.log.vote().is_some_and(|vote| vote.leader_id.term > 0) {
         shared.initialize_after_vote(members.into()).await?;
@@ -72,22 +72,22 @@ pub(crate) async fn restore(
     latest: u64,
 ) -> Result<(), Error> {
     let replica = &shared.replica;
-    if replica.is_formed() {
+    if replica.has_entries() {
         let what =
             "a backup is restored into a new cluster only, and this node's data folder holds one";
         return Err(Error::Fatal(what.to_owned()));
     }
     // No log has opened a session before index 2: this is the file of a Redis.
     if index <= 1 {
-        shared.requests.features.found();
+        shared.requests.features.skip_wait();
     }
     let now = replica.clock.now().as_millis().max(latest.saturating_add(1_000));
-    let formation = FormationId::restored(now, replica.draw());
+    let formation = FormationId::restored(now, replica.random_u64());
     let (history, position) =
         (History::new(formation, Origin::Established), Position { index, ..Position::default() });
     let copy = Record::new(replica.node, Kind::Memory, history, position);
     if !shared
-        .rebase(replica.links.formation(), Basis::Given(Box::new((copy, keyspace))), formation)
+        .rebase(replica.links.formation(), Basis::Loaded(Box::new((copy, keyspace))), formation)
         .await?
     {
         return Err(Error::Fatal("a cluster began while the backup was restored".to_owned()));
@@ -97,20 +97,22 @@ pub(crate) async fn restore(
 }
 
 /// Bootstraps an empty cluster in which this node votes alone at first, if all `others` promise.
-pub(crate) async fn found(
+pub(crate) async fn bootstrap(
     shared: &Survival,
     others: &[Candidate],
     origin: Origin,
 ) -> Result<(), Error> {
-    let is_free = shared.first_promise.holder().is_none_or(|holder| holder == shared.replica.node);
-    if !is_free || shared.replica.is_formed() || shared.replica.state.awaited_snapshot().is_some() {
+    let is_free =
+        shared.bootstrap_promise.holder().is_none_or(|holder| holder == shared.replica.node);
+    if !is_free || shared.replica.has_entries() || shared.replica.state.awaited_snapshot().is_some()
+    {
         return Ok(());
     }
-    let own = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
-    let Some(formation) = gather_promises(shared, others, &own).await else { return Ok(()) };
+    let voters = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
+    let Some(formation) = gather_promises(shared, others, &voters).await else { return Ok(()) };
     // A pause can outlast this node's own promise.
-    let Some(_staying) = shared.replica.stay_in(formation).await else { return Ok(()) };
-    initialize(shared, formation, origin, own).await
+    let Some(_guard) = shared.replica.pin_formation(formation).await else { return Ok(()) };
+    initialize(shared, formation, origin, voters).await
 }
 
 /// Another node that is alive, as gossip tells.
@@ -128,27 +130,27 @@ pub struct Candidate {
 
 /// One step towards being in a cluster, to be taken every few hundred milliseconds until it is a member.
 pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option<Expect>) {
-    meet(shared, others).await;
+    discover_members(shared, others).await;
     if shared.replica.is_member() {
         return;
     }
     // Nodes of an older epoch may not have noticed yet that the cluster went on.
-    let own = shared.replica.links.formation();
+    let current = shared.replica.links.formation();
     let formed: BTreeMap<_, _> = others.iter().filter_map(|it| Some((it.formation?, it))).collect();
     let is_allowed = |(it, member): &(FormationId, &Candidate)| {
-        *it == own || is_open(shared, *it) && shared.may_join(member, *it)
+        *it == current || may_enter(shared, *it) && shared.may_join(member, *it)
     };
     let formed = formed.into_iter().filter(is_allowed).map(|(formation, _)| formation);
-    let formed = formed.max_by_key(|formation| (*formation == own, formation.rank()));
+    let formed = formed.max_by_key(|formation| (*formation == current, formation.rank()));
     if let Some(formation) = formed {
         join(shared, others, formation).await;
-        meet(shared, others).await;
+        discover_members(shared, others).await;
         return;
     }
-    let Some(expect) = expect.filter(|_| own.epoch <= 1) else {
+    let Some(expect) = expect.filter(|_| current.epoch <= 1) else {
         return;
     };
-    if shared.replica.is_formed() {
+    if shared.replica.has_entries() {
         renew_promises(shared, others, expect).await;
         return;
     }
@@ -159,11 +161,12 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
         .chain([(shared.replica.node, shared.replica.placement.clone())])
         .collect();
     let is_first = waiting.keys().next() == Some(&shared.replica.node);
-    let is_free = shared.first_promise.holder().is_none_or(|holder| holder == shared.replica.node);
+    let is_free =
+        shared.bootstrap_promise.holder().is_none_or(|holder| holder == shared.replica.node);
     if waiting.len() >= expect.nodes && is_first && is_free {
         let members: BTreeMap<_, _> = waiting.into_iter().take(expect.nodes.max(1)).collect();
         let Some(formation) = gather_promises(shared, others, &members).await else { return };
-        let Some(_staying) = shared.replica.stay_in(formation).await else { return };
+        let Some(_guard) = shared.replica.pin_formation(formation).await else { return };
         let voters = members.into_iter().take(expect.voters.max(1)).collect();
         if let Err(error) = initialize(shared, formation, Origin::Established, voters).await {
             tracing::error!(%error, "could not form a cluster");
@@ -179,7 +182,7 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
 /// find every node free. The probe reserves nothing.
 async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect) {
     let replica = &shared.replica;
-    if shared.first_promise.holder().is_some() || others.len() + 1 < expect.nodes {
+    if shared.bootstrap_promise.holder().is_some() || others.len() + 1 < expect.nodes {
         return;
     }
     let (initiator, formation) = (replica.node, replica.links.formation());
@@ -195,20 +198,20 @@ async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect)
     if join_all(others.iter().map(is_free)).await.contains(&false) {
         return;
     }
-    let settings = Box::new(*replica.state.followed.borrow());
-    let call = Call::Found { initiator, formation, settings };
+    let settings = Box::new(*replica.state.settings.borrow());
+    let call = Call::Bootstrap { initiator, formation, settings };
     let ask = async |other: &Candidate| {
         let peer = replica.links.peer(other.node, &other.placement);
-        replica.links.call_unformed(&peer, &call, CALL_MAX).await.is_ok()
+        replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await.is_ok()
     };
     join_all(voters.iter().map(ask)).await;
 }
 
 /// Tells whether this node may enter an incarnation. There is no way back to an older epoch, or to
 /// an incarnation that it has left.
-pub(crate) fn is_open(shared: &Survival, formation: FormationId) -> bool {
-    let own = shared.replica.links.formation();
-    formation == own || !own.succeeds(formation) && !shared.splits.has_left(formation)
+pub(crate) fn may_enter(shared: &Survival, formation: FormationId) -> bool {
+    let current = shared.replica.links.formation();
+    formation == current || !current.succeeds(formation) && !shared.splits.has_left(formation)
 }
 
 /// Asks all `others` for their promise. Gives the incarnation if none refuses, and the `needed`
@@ -219,18 +222,20 @@ async fn gather_promises(
     needed: &BTreeMap<NodeId, Placement>,
 ) -> Option<FormationId> {
     let (initiator, formation) = (shared.replica.node, shared.new_formation());
-    if !matches!(shared.first_promise.promise(&shared.replica, initiator, formation), Answer::Done)
-    {
+    if !matches!(
+        shared.bootstrap_promise.promise(&shared.replica, initiator, formation),
+        Answer::Done
+    ) {
         return None;
     }
     let ask = async |other: &Candidate| {
         let peer = shared.replica.links.peer(other.node, &other.placement);
-        let settings = Box::new(*shared.replica.state.followed.borrow());
-        let call = Call::Found { initiator, formation, settings };
-        let mut answer = shared.replica.links.call_unformed(&peer, &call, CALL_MAX).await;
-        if !shared.replica.links.knows_levels(&peer) {
+        let settings = Box::new(*shared.replica.state.settings.borrow());
+        let call = Call::Bootstrap { initiator, formation, settings };
+        let mut answer = shared.replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await;
+        if !shared.replica.links.supports_levels(&peer) {
             let call = Call::Promise { initiator, formation };
-            answer = shared.replica.links.call_unformed(&peer, &call, CALL_MAX).await;
+            answer = shared.replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await;
         }
         // One that cannot be reached from here must not keep the fleet from starting.
         answer.map_or(!needed.contains_key(&other.node), |it| matches!(it, Answer::Done))
@@ -242,23 +247,23 @@ async fn gather_promises(
     let withdraw = async |other: &Candidate| {
         let (peer, call) =
             (shared.replica.links.peer(other.node, &other.placement), Call::Withdraw { formation });
-        shared.replica.links.call_unformed(&peer, &call, CALL_MAX).await.is_ok()
+        shared.replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await.is_ok()
     };
     join_all(others.iter().map(withdraw)).await;
-    shared.first_promise.withdraw(&shared.replica, formation);
+    shared.bootstrap_promise.withdraw(&shared.replica, formation);
     // Two founders that have refused each other must not meet again at once.
-    tokio::time::sleep(Duration::from_millis(shared.replica.draw() % 300)).await;
+    tokio::time::sleep(Duration::from_millis(shared.replica.random_u64() % 300)).await;
     None
 }
 
 /// Takes the incarnation of a cluster that there is, so that this node follows it; see `follow`.
 async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
     // `split` sees to a node that has a log.
-    if shared.replica.is_formed() || shared.replica.links.is_formation(formation) {
+    if shared.replica.has_entries() || shared.replica.links.is_formation(formation) {
         return;
     }
     let members = others.iter().filter(|other| other.formation == Some(formation));
-    let members = members.take(ASKED_MAX).map(|other| (other.node, &other.placement));
+    let members = members.take(SETTINGS_FANOUT).map(|other| (other.node, &other.placement));
     let before = shared.replica.links.formation();
     // Its settings decide what the first entries of its log do.
     if let Some(settings) = shared.requests.ask_settings(members).await
@@ -270,17 +275,18 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
 }
 
 /// Lets `follow` know who else is in this node's incarnation, and learns its ancestry from one of them.
-async fn meet(shared: &Survival, others: &[Candidate]) {
-    let (own, peers) = (shared.replica.links.formation(), &shared.replica.links.peers);
-    let same = || others.iter().filter(|other| own.is_some() && other.formation == Some(own));
+async fn discover_members(shared: &Survival, others: &[Candidate]) {
+    let (current, peers) = (shared.replica.links.formation(), &shared.replica.links.peers);
+    let same =
+        || others.iter().filter(|other| current.is_some() && other.formation == Some(current));
     // Release 0.2.0 has no traits, and answers no probe.
     let probed = same().filter(|it| peers.traits(it.node).is_some());
-    if !shared.splits.knows_history_of(own)
-        && let Some(member) = probed.max_by_key(|_| shared.replica.draw())
+    if !shared.splits.knows_history_of(current)
+        && let Some(member) = probed.max_by_key(|_| shared.replica.random_u64())
         && let Some(report) = shared.probe((member.node, &member.placement), &[]).await
     {
         // A member that has just joined may not know it yet.
-        let of_leader = match report
+        let from_leader = match report
             .leader
             .as_ref()
             .filter(|(id, _)| *id != member.node && peers.traits(*id).is_some())
@@ -288,7 +294,7 @@ async fn meet(shared: &Survival, others: &[Candidate]) {
             Some((leader, placement)) => shared.probe((*leader, placement), &[]).await,
             None => None,
         };
-        shared.learn_history(&of_leader.filter(|it| !it.is_legacy()).unwrap_or(report).history());
+        shared.learn_history(&from_leader.filter(|it| !it.is_legacy()).unwrap_or(report).history());
     }
-    shared.observers.upstream.meet(same().map(|other| (other.node, other.placement.clone())));
+    shared.observers.upstream.add_known(same().map(|other| (other.node, other.placement.clone())));
 }

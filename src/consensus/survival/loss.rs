@@ -15,30 +15,30 @@ use super::silence::Silence;
 use crate::ids::NodeId;
 
 /// How long an answer holds before it is asked for again.
-const TOLD_MAX: Duration = Duration::from_secs(1);
+const ANSWER_TTL: Duration = Duration::from_secs(1);
 /// A halt that lasts for so long is shown; shorter ones are changes of leader.
 const HALT_SHOWN_AFTER: Duration = Duration::from_secs(1);
 /// A halt that lasts for so long is told in the log.
-const HALT_TOLD_AFTER: Duration = Duration::from_secs(2);
+const HALT_LOGGED_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 struct Inner {
     /// Since when a quorum is known to be dead.
-    lost: Option<Instant>,
-    told: BTreeMap<NodeId, (SurveyAnswer, Instant)>,
-    halted: Option<Halted>,
+    lost_at: Option<Instant>,
+    answers: BTreeMap<NodeId, (SurveyAnswer, Instant)>,
+    halted: Option<Halt>,
     /// Why the cluster was last formed anew, as far as this node did it.
     origin: Option<String>,
     silence: Silence,
     /// Whether another node may have gone on with this one's word.
-    is_promised_away: bool,
+    has_promised: bool,
 }
 
 #[derive(Clone, Debug)]
-struct Halted {
+struct Halt {
     since: Instant,
     reason: String,
-    is_told: bool,
+    is_logged: bool,
     has_remedy: bool,
 }
 
@@ -63,15 +63,15 @@ impl MajorityLoss {
     pub(crate) fn halt(&self, reason: String) {
         let mut inner = self.0.lock();
         let now = Instant::now();
-        let halted = inner.halted.get_or_insert(Halted {
+        let halted = inner.halted.get_or_insert(Halt {
             since: now,
             reason: String::new(),
-            is_told: false,
+            is_logged: false,
             has_remedy: false,
         });
         halted.reason = reason;
-        if !halted.is_told && halted.since.elapsed() >= HALT_TOLD_AFTER {
-            halted.is_told = true;
+        if !halted.is_logged && halted.since.elapsed() >= HALT_LOGGED_AFTER {
+            halted.is_logged = true;
             tracing::warn!(reason = halted.reason, "halted: no writes, no linearizable reads");
         }
     }
@@ -79,19 +79,19 @@ impl MajorityLoss {
     /// Notes why there is no leader and what helps. The first remedy of a halt is logged.
     pub(crate) fn advise(&self, reason: &str, remedy: &str) {
         if let Some(halted) = &mut self.0.lock().halted {
-            halted.is_told &= std::mem::replace(&mut halted.has_remedy, true);
+            halted.is_logged &= std::mem::replace(&mut halted.has_remedy, true);
         }
         self.halt(format!("{reason}; {remedy}"));
     }
 
     /// Notes that there is a leader.
-    pub(crate) fn rest(&self) {
+    pub(crate) fn clear_halt(&self) {
         let mut inner = self.0.lock();
-        if inner.halted.take().is_some_and(|halted| halted.is_told) {
+        if inner.halted.take().is_some_and(|halted| halted.is_logged) {
             tracing::info!("there is a leader again");
         }
-        (inner.lost, inner.is_promised_away) = (None, false);
-        inner.told.clear();
+        (inner.lost_at, inner.has_promised) = (None, false);
+        inner.answers.clear();
     }
 
     /// Waits for the only other voter as long again before this node goes on without it.
@@ -100,49 +100,49 @@ impl MajorityLoss {
     }
 
     /// Notes what others have told.
-    pub(crate) fn note(&self, told: Vec<(NodeId, SurveyAnswer)>) {
+    pub(crate) fn record_answers(&self, answers: Vec<(NodeId, SurveyAnswer)>) {
         let now = Instant::now();
-        self.0.lock().told.extend(told.into_iter().map(|(id, told)| (id, (told, now))));
+        self.0.lock().answers.extend(answers.into_iter().map(|(id, answers)| (id, (answers, now))));
     }
 
     /// What another node has told lately.
-    pub(crate) fn told(&self, node: NodeId) -> SurveyAnswer {
+    pub(crate) fn answer_of(&self, node: NodeId) -> SurveyAnswer {
         let inner = self.0.lock();
-        let fresh = inner.told.get(&node).filter(|(_, at)| at.elapsed() <= TOLD_MAX);
-        fresh.map_or(SurveyAnswer::Nothing, |(told, _)| *told)
+        let fresh = inner.answers.get(&node).filter(|(_, at)| at.elapsed() <= ANSWER_TTL);
+        fresh.map_or(SurveyAnswer::Unasked, |(answer, _)| *answer)
     }
 
     /// Notes that another node may go on with this one's word, and take in nodes that this one does not know.
-    pub(crate) fn promise_away(&self) {
-        self.0.lock().is_promised_away = true;
+    pub(crate) fn mark_promised(&self) {
+        self.0.lock().has_promised = true;
     }
 
-    pub(crate) fn is_promised_away(&self) -> bool {
-        self.0.lock().is_promised_away
+    pub(crate) fn has_promised(&self) -> bool {
+        self.0.lock().has_promised
     }
 
     /// Since when a quorum is known to be dead.
-    pub(crate) fn lost(&self) -> Option<Instant> {
-        self.0.lock().lost
+    pub(crate) fn lost_at(&self) -> Option<Instant> {
+        self.0.lock().lost_at
     }
 
     /// Notes that a quorum is dead.
-    pub(crate) fn lose(&self) {
-        self.0.lock().lost.get_or_insert_with(Instant::now);
+    pub(crate) fn mark_lost(&self) {
+        self.0.lock().lost_at.get_or_insert_with(Instant::now);
     }
 
     /// For how long there has been no leader; see [`Silence::look`].
-    pub(crate) fn silence(&self, is_led: bool, noticed: Duration) -> Duration {
-        self.0.lock().silence.look(is_led, noticed)
+    pub(crate) fn silence(&self, has_leader: bool, initial: Duration) -> Duration {
+        self.0.lock().silence.update(has_leader, initial)
     }
 
     /// Returns the last result of [`Self::silence`].
     pub(crate) fn silence_so_far(&self) -> Duration {
-        self.0.lock().silence.lasted
+        self.0.lock().silence.elapsed
     }
 
     /// Begins anew in another incarnation.
-    pub(crate) fn done(&self, origin: Option<String>) {
+    pub(crate) fn reset(&self, origin: Option<String>) {
         *self.0.lock() = Inner { origin, ..Inner::default() };
     }
 }

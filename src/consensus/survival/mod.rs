@@ -5,17 +5,17 @@
 //! most one successor that acknowledges writes.
 
 pub(super) mod arbiter;
+pub(super) mod bootstrap_promise;
 pub(super) mod census;
 pub(super) mod deaths;
 pub(super) mod decision;
-pub(super) mod first_promise;
 pub(super) mod formation;
 pub(super) mod loss;
-pub(super) mod moved;
+pub(super) mod manual_recovery;
+pub(super) mod moved_nodes;
 pub(super) mod probe;
 pub(super) mod proof;
 pub(super) mod rebase;
-pub(super) mod recover;
 pub(super) mod recovery;
 pub(super) mod reform;
 pub(super) mod resume;

@@ -19,9 +19,9 @@ use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 
 /// How long a node may take to answer, dialling included.
-pub(super) const ANSWER_MAX: Duration = Duration::from_millis(1_500);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How many nodes one probe asks about.
-pub(crate) const ABOUT_MAX: usize = 256;
+pub(crate) const SUSPECTS_MAX: usize = 256;
 
 /// What a node answers. It travels as JSON, so that later releases can add to it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -78,7 +78,7 @@ impl Survival {
         about: &[(NodeId, Placement)],
         call_back: Option<SocketAddr>,
     ) -> Answer {
-        let mut report = self.own_peer(about).await.report;
+        let mut report = self.local_peer(about).await.report;
         if let Some(address) = call_back {
             let reached = self.replica.links.transport.reach(address).await;
             report.has_called_back = reached.is_ok_and(|it| it.is_some());
@@ -90,10 +90,10 @@ impl Survival {
     }
 
     /// Returns this node's own answer to a probe.
-    pub(super) async fn own_peer(&self, about: &[(NodeId, Placement)]) -> Peer {
+    pub(super) async fn local_peer(&self, about: &[(NodeId, Placement)]) -> Peer {
         let (replica, recorder) = (&self.replica, self.replica.state.recorder.get());
         // Deaths come first: a journal that is read afterwards is final.
-        let about = about.iter().take(ABOUT_MAX).filter(|(node, _)| *node != replica.node);
+        let about = about.iter().take(SUSPECTS_MAX).filter(|(node, _)| *node != replica.node);
         let dead = about.filter(|(node, placement)| self.proves_dead(*node, placement));
         let dead = dead.map(|(node, _)| *node).collect();
         let mut records = match recorder {
@@ -102,18 +102,18 @@ impl Survival {
             None => Vec::new(),
         };
         // No report may mix two incarnations.
-        let _turn = replica.engines.turn.lock().await;
+        let _guard = replica.engines.restart_lock.lock().await;
         let (history, is_member) = (replica.links.history(), replica.is_member());
-        let (own, journal) = (history.formation, self.newer_among(&records));
-        records.extend(self.own_record().or_else(|| self.left_record()));
+        let (current, journal) = (history.formation, self.newer_among(&records));
+        records.extend(self.log_record().or_else(|| self.former_record()));
         records.extend(self.promises.all().into_iter().chain(self.claim_record()));
         let report = Report {
-            formation: is_member.then_some(own),
-            entering: (!is_member && own.is_some()).then_some(own),
+            formation: is_member.then_some(current),
+            entering: (!is_member && current.is_some()).then_some(current),
             left: self.splits.last_left(),
             leader: self.observers.leader().filter(|_| self.has_leader()),
             is_current: self.is_current(),
-            may_vote: replica.own.conduct.may_vote,
+            may_vote: replica.local.policy.may_vote,
             is_pinned: self.is_pinned(),
             fork: history.forks.last().copied(),
             dead,
@@ -122,13 +122,13 @@ impl Survival {
             has_called_back: false,
             history: Some(history),
             records,
-            may_bootstrap: self.census.surroundings.lock().may_bootstrap,
+            may_bootstrap: self.census.discovery.lock().may_bootstrap,
         };
         Peer { node: replica.node, placement: replica.placement.clone(), report }
     }
 
     /// Describes this member's log.
-    pub(crate) fn own_record(&self) -> Option<Record> {
+    pub(crate) fn log_record(&self) -> Option<Record> {
         let replica = &self.replica;
         let (applied, committed) = replica.state.position();
         let last = replica.log.last_id().max(applied).filter(|_| replica.is_member())?;
@@ -140,11 +140,11 @@ impl Survival {
     }
 
     /// Describes the state that this node still has, if the cluster that it went to is gone.
-    pub(super) fn left_record(&self) -> Option<Record> {
+    pub(super) fn former_record(&self) -> Option<Record> {
         let target = Some(self.replica.links.formation());
-        let is_adrift = self.living.lock().iter().all(|other| other.formation != target);
-        self.replica.state.awaited_snapshot().filter(|_| is_adrift)?;
-        self.census.left.lock().clone()
+        let is_stranded = self.living.lock().iter().all(|other| other.formation != target);
+        self.replica.state.awaited_snapshot().filter(|_| is_stranded)?;
+        self.census.former_state.lock().clone()
     }
 
     /// Describes a takeover on this machine as a promise to the process that made it.
@@ -160,16 +160,17 @@ impl Survival {
     }
 
     fn newer_among(&self, records: &[Record]) -> Option<Record> {
-        let (own, applied) = (self.own_record()?, self.replica.state.applied_index());
+        let (ours, applied) = (self.log_record()?, self.replica.state.applied_index());
         let is_newer = |copy: &&Record| {
-            let (its, at) = (copy.formation(), &copy.position);
-            let is_related = its.branch() == own.formation().branch();
+            let (theirs, at) = (copy.formation(), &copy.position);
+            let is_related = theirs.branch() == ours.formation().branch();
             // Without terms, only applied entries are known to equal those of the copy.
-            let is_alike = !its.is_some() || is_related && its.epoch == own.formation().epoch;
+            let is_alike =
+                !theirs.is_some() || is_related && theirs.epoch == ours.formation().epoch;
             if is_alike && at.leader.is_none() {
                 at.index > applied
             } else {
-                is_related && copy.compare(&own).is_gt()
+                is_related && copy.compare(&ours).is_gt()
             }
         };
         newest(records.iter().filter(|it| it.is_stored()).filter(is_newer)).cloned()
@@ -177,21 +178,25 @@ impl Survival {
 
     /// Adds the records that a node of release 0.3.0 does not send. With `next`, also takes its
     /// promise to follow that incarnation.
-    pub(super) async fn complete(&self, mut peer: Peer, next: Option<FormationId>) -> Option<Peer> {
+    pub(super) async fn complete_legacy(
+        &self,
+        mut peer: Peer,
+        next: Option<FormationId>,
+    ) -> Option<Peer> {
         let (node, links, report) = (peer.node, &self.replica.links, &mut peer.report);
         if !report.is_legacy() || report.leader.is_some() {
             return Some(peer);
         }
         report.may_bootstrap = report.may_vote;
         let Some(formation) = report.formation else {
-            let index = self.census.surroundings.lock().stored.get(&node).copied();
+            let index = self.census.discovery.lock().stored.get(&node).copied();
             report.records =
                 Vec::from_iter(index.map(|it| Record::legacy(node, 0, FormationId::NONE, it)));
             return Some(peer);
         };
         let call = next.map_or(Call::Survey, |next| Call::Yield { to: self.replica.node, next });
         let link = links.peer(node, &peer.placement);
-        let answer = links.call_in(formation, &link, &call, ANSWER_MAX).await.ok()?;
+        let answer = links.call_in(formation, &link, &call, CALL_TIMEOUT).await.ok()?;
         let Answer::Surveyed { last, is_led: false, .. } = answer else { return None };
         let log = last.map(|it| Record::new(node, Kind::Log, report.history(), Position::at(it)));
         let journal =
@@ -205,7 +210,7 @@ impl Survival {
         let host = &self.replica.links.host;
         host.evidence(node) == Evidence::Dead { is_durable: false }
             || self.proofs.is_dead(node)
-            || is_one_machine(&self.replica.placement, placement) && host.was_of_other_boot(node)
+            || is_same_machine(&self.replica.placement, placement) && host.is_from_other_boot(node)
     }
 
     /// Asks one node; none if it does not answer, or is of release 0.2.0.
@@ -216,17 +221,17 @@ impl Survival {
     ) -> Option<Report> {
         let call = Call::Probe { about: about.to_vec(), call_back: None };
         let peer = self.replica.links.peer(node, placement);
-        read(self.replica.links.call_unformed(&peer, &call, ANSWER_MAX).await.ok()?)
+        parse_report(self.replica.links.call_unformed(&peer, &call, CALL_TIMEOUT).await.ok()?)
     }
 }
 
 /// Reads the answer to a probe.
-pub(crate) fn read(answer: Answer) -> Option<Report> {
+pub(crate) fn parse_report(answer: Answer) -> Option<Report> {
     let Answer::Probed { json } = answer else { return None };
     serde_json::from_str(&json).ok()
 }
 
 /// Tells whether two nodes have one host name and one IP address. Either alone is often shared or used again.
-pub(crate) fn is_one_machine(one: &Placement, other: &Placement) -> bool {
+pub(crate) fn is_same_machine(one: &Placement, other: &Placement) -> bool {
     !one.host.is_empty() && one.host == other.host && one.address.ip() == other.address.ip()
 }

@@ -14,9 +14,9 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use super::decision::Peer;
-use super::probe::{ABOUT_MAX, is_one_machine};
+use super::probe::{SUSPECTS_MAX, is_same_machine};
 use super::shared::Survival;
-use crate::consensus::replica::peers::Traits;
+use crate::consensus::replica::peers::NodeTraits;
 use crate::consensus::replica::shared::Replica;
 use crate::consensus::replica::wire::Call;
 use crate::host::Evidence;
@@ -36,7 +36,7 @@ impl Proofs {
     }
 
     /// Keeps the suspects whose end one of `witnesses` proves, and returns them.
-    pub(super) fn learn<'a>(
+    pub(super) fn update<'a>(
         &self,
         replica: &Replica,
         suspects: &[(NodeId, Placement)],
@@ -62,27 +62,30 @@ pub(super) fn suspects(shared: &Survival) -> Vec<(NodeId, Placement)> {
     nodes.remove(&shared.replica.node);
     shared.living.lock().iter().for_each(|other| drop(nodes.remove(&other.node)));
     nodes.retain(|node, _| shared.replica.links.host.evidence(*node) != Evidence::Alive);
-    nodes.into_iter().take(ABOUT_MAX).collect()
+    nodes.into_iter().take(SUSPECTS_MAX).collect()
 }
 
 /// Tells whether a process that lives has taken the place of another on its machine.
-fn has_replaced(living: (&Placement, Option<Traits>), other: (&Placement, Option<Traits>)) -> bool {
+fn has_replaced(
+    living: (&Placement, Option<NodeTraits>),
+    other: (&Placement, Option<NodeTraits>),
+) -> bool {
     let Some(traits) = other.1.filter(|traits| !traits.is_durable) else { return false };
     let boots = traits.boot.zip(living.1.and_then(|traits| traits.boot));
     let has_rebooted = boots.is_some_and(|(before, now)| before != now);
-    is_one_machine(living.0, other.0) && (has_rebooted || living.0.address == other.0.address)
+    is_same_machine(living.0, other.0) && (has_rebooted || living.0.address == other.0.address)
 }
 
 /// Tells the followers of this leader when it has lost its quorum, and when it has one again. Its heartbeats do not say so.
-pub(crate) async fn admit_lost_quorum(shared: Arc<Survival>) {
-    let (mut was_unled, mut was_lost) = (false, false);
+pub(crate) async fn report_quorum(shared: Arc<Survival>) {
+    let (mut lacked_quorum, mut was_lost) = (false, false);
     loop {
         beat::next(POLL_INTERVAL).await;
-        let is_unled = shared.replica.is_leader() && !shared.observers.is_led();
+        let lacks_quorum = shared.replica.is_leader() && !shared.observers.has_live_leader();
         // A leader that was just elected has yet to be answered.
-        let is_lost = std::mem::replace(&mut was_unled, is_unled) && is_unled;
-        let is_news = std::mem::replace(&mut was_lost, is_lost) || is_lost;
-        let Some(vote) = shared.replica.log.vote().filter(|_| is_news) else { continue };
+        let is_lost = std::mem::replace(&mut lacked_quorum, lacks_quorum) && lacks_quorum;
+        let must_send = std::mem::replace(&mut was_lost, is_lost) || is_lost;
+        let Some(vote) = shared.replica.log.vote().filter(|_| must_send) else { continue };
         let (call, membership) = (Call::Quorum { vote, is_lost }, shared.replica.membership());
         let others = membership.nodes().filter(|(node, _)| **node != shared.replica.node);
         let peers: Vec<_> =
@@ -101,11 +104,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_process_of_the_same_machine_proves_an_end() {
+    fn only_a_process_on_the_same_machine_proves_a_death() {
         let node = |host: &str, address: &str, boot, is_durable| {
             let placement =
                 Placement { host: host.to_owned(), ..Placement::new("", address.parse().unwrap()) };
-            (placement, Some(Traits { is_durable, may_vote: true, boot, distance: Duration::ZERO }))
+            (
+                placement,
+                Some(NodeTraits { is_durable, may_vote: true, boot, distance: Duration::ZERO }),
+            )
         };
         let voter = node("a", "10.0.0.1:1", Some(1), false);
         for (living, other, is_proof) in [
@@ -118,8 +124,8 @@ mod tests {
             (voter.clone(), &node("a", "10.0.0.1:1", Some(2), true), false),
             (voter.clone(), &(voter.0.clone(), None), false),
         ] {
-            let found = has_replaced((&living.0, living.1), (&other.0, other.1));
-            assert_eq!(found, is_proof, "{living:?} {other:?}");
+            let actual = has_replaced((&living.0, living.1), (&other.0, other.1));
+            assert_eq!(actual, is_proof, "{living:?} {other:?}");
         }
     }
 }

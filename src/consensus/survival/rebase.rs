@@ -11,7 +11,7 @@ use std::sync::Arc;
 use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt as _};
 
-use super::arbiter::has_all_of_two;
+use super::arbiter::can_take_over;
 use super::shared::Survival;
 use crate::consensus::error::Error;
 use crate::consensus::replica::engine::Phase;
@@ -21,20 +21,20 @@ use crate::consensus::replica::raft::{
     LogEntry, LogId, Membership, SnapshotMeta, StoredMembership, Vote, foreign_id,
 };
 use crate::consensus::replica::record::{Kind, Position, Record};
-use crate::consensus::replica::settings::Followed;
+use crate::consensus::replica::settings::AdoptedSettings;
 use crate::consensus::replica::witness::Seen;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
 
 /// How many entries are applied in one go.
-const STEP: u64 = 1024;
+const READ_BATCH_LEN: u64 = 1024;
 
 /// From what a node goes on.
 pub(crate) enum Basis {
     /// From its own state and log.
-    Own,
+    Local,
     /// From another copy.
-    Given(Box<(Record, Keyspace)>),
+    Loaded(Box<(Record, Keyspace)>),
 }
 
 impl Survival {
@@ -48,13 +48,13 @@ impl Survival {
         let mut is_done = false;
         let change = async || {
             let term = self.stop_engine().await;
-            self.splits.note_left(before);
+            self.splits.mark_left(before);
             is_done = true;
-            self.begin_anew(term, basis, formation).await
+            self.start_formation(term, basis, formation).await
         };
-        self.replace(|now| now == before, change).await?;
+        self.replace_engine(|now| now == before, change).await?;
         if is_done {
-            self.replica.tell_terms();
+            self.replica.publish_settings();
             self.elect_alone().await;
         }
         Ok(is_done)
@@ -68,26 +68,26 @@ impl Survival {
         other: NodeId,
         formation: FormationId,
     ) -> Result<bool, Error> {
-        let mut is_taken = false;
+        let mut has_won = false;
         let change = async || {
             // From here on nothing can be decided in the old incarnation.
             let term = self.stop_engine().await;
             // The other may lead, and answer reads on a lease that this node has just promised.
             tokio::time::sleep_until(self.replica.gate.close()).await;
-            is_taken = self.has_all_of_two_in_log(other).await? && self.claim(other, formation);
-            if is_taken {
-                self.splits.note_left(self.replica.links.formation());
-                return self.begin_anew(term, Basis::Own, formation).await;
+            has_won = self.log_allows_takeover(other).await? && self.claim(other, formation);
+            if has_won {
+                self.splits.mark_left(self.replica.links.formation());
+                return self.start_formation(term, Basis::Local, formation).await;
             }
             // The engine starts again on what it had.
             self.replica.links.set_formation(self.replica.links.formation());
             Ok(())
         };
-        self.replace(|before| formation.follows(before), change).await?;
-        if is_taken {
+        self.replace_engine(|before| formation.follows(before), change).await?;
+        if has_won {
             self.elect_alone().await;
         }
-        Ok(is_taken)
+        Ok(has_won)
     }
 
     /// Writes the first entry of a cluster on a node that has voted in a bootstrap that failed. openraft initializes only a node without
@@ -98,10 +98,10 @@ impl Survival {
         let formation = self.replica.links.formation();
         let change = async || {
             self.stop_engine().await;
-            self.replica.state.stand.tell(|| Seen::Formation(formation));
+            self.replica.state.witness.report(|| Seen::Formation(formation));
             self.replica.log.clone().blocking_append([first]).await.map_err(|e| fatal(&e))
         };
-        self.replace(|now| now == formation && !self.replica.is_formed(), change).await
+        self.replace_engine(|now| now == formation && !self.replica.has_entries(), change).await
     }
 
     /// Starts the engine again on what it had, with the times in effect.
@@ -110,15 +110,19 @@ impl Survival {
         let change = async || {
             self.stop_engine().await;
             self.replica.gate.close();
-            self.replica.state.stand.tell(|| Seen::Formation(self.replica.links.formation()));
-            self.replica.log.rest_at(self.replica.state.position().0).await.map_err(|e| fatal(&e))
+            self.replica.state.witness.report(|| Seen::Formation(self.replica.links.formation()));
+            self.replica
+                .log
+                .prepare_restart(self.replica.state.position().0)
+                .await
+                .map_err(|e| fatal(&e))
         };
-        self.replace(
-            |_| !self.replica.engines.timing().is_for_engine(&self.replica.timing()),
+        self.replace_engine(
+            |_| !self.replica.engines.timing().same_for_engine(&self.replica.timing()),
             change,
         )
         .await?;
-        self.replica.gate.hold(self.replica.raft());
+        self.replica.gate.delay_elections(self.replica.raft());
         if is_alone && self.replica.gate.is_open() {
             self.elect_alone().await;
         }
@@ -134,16 +138,16 @@ impl Survival {
     }
 
     /// Judges by the newest membership in the log, committed or not.
-    async fn has_all_of_two_in_log(&self, other: NodeId) -> Result<bool, Error> {
+    async fn log_allows_takeover(&self, other: NodeId) -> Result<bool, Error> {
         let (applied, stored) = self.replica.state.position();
         let mut membership = stored.membership().clone();
         let mut next = applied.map_or(0, |id| id.index().saturating_add(1));
         let mut log = self.replica.log.clone();
         loop {
-            let entries = log.try_get_log_entries(next..next.saturating_add(STEP)).await;
+            let entries = log.try_get_log_entries(next..next.saturating_add(READ_BATCH_LEN)).await;
             let entries = entries.map_err(|e| fatal(&e))?;
             let Some(last) = entries.last() else {
-                return Ok(has_all_of_two(membership.get_joint_config(), self.replica.node, other));
+                return Ok(can_take_over(membership.get_joint_config(), self.replica.node, other));
             };
             next = last.index().saturating_add(1);
             for entry in &entries {
@@ -161,7 +165,7 @@ impl Survival {
 
     /// Begins the log of another incarnation behind all that this node has, and votes alone in it.
     /// There is no engine.
-    async fn begin_anew(
+    async fn start_formation(
         &self,
         term: u64,
         basis: Basis,
@@ -169,18 +173,18 @@ impl Survival {
     ) -> Result<(), Error> {
         let (replica, state) = (&self.replica, &self.replica.state);
         let history = match basis {
-            Basis::Own => {
+            Basis::Local => {
                 let revision = state.with(Keyspace::revision);
                 self.apply_rest().await?;
                 replica.links.history().continued_as(formation, revision)
             }
             // The rest of the log is dropped, so no client may hear that it took effect.
-            Basis::Given(given) => {
-                let (copy, keyspace) = *given;
+            Basis::Loaded(loaded) => {
+                let (copy, keyspace) = *loaded;
                 let history = copy.history.continued_as(formation, keyspace.revision());
                 if replica.links.formation().branch() != copy.formation().branch() {
-                    self.bring_along(&history, false);
-                    state.time.forget();
+                    self.keep_for_merge(&history, false);
+                    state.time.reset();
                 }
                 if let Some(recorder) = state.recorder.get() {
                     recorder.adopt(&copy, keyspace.fork()).await;
@@ -193,9 +197,9 @@ impl Survival {
         };
         let last = state.position().0;
         let last = last.ok_or_else(|| Error::Fatal("there is no state to go on from".into()))?;
-        let own: BTreeMap<NodeId, Placement> =
+        let voters: BTreeMap<NodeId, Placement> =
             BTreeMap::from([(self.replica.node, self.replica.placement.clone())]);
-        let membership = StoredMembership::new(Some(last), Membership::from(own));
+        let membership = StoredMembership::new(Some(last), Membership::from(voters));
         self.replica.state.advance(last, Some(membership));
         // What the log did must be durable elsewhere before the log goes.
         let (meta, snapshot) = self.replica.state.snapshot();
@@ -213,13 +217,13 @@ impl Survival {
     pub(crate) async fn abandon(&self, formation: FormationId) -> Result<(), Error> {
         let change = async || {
             self.stop_engine().await;
-            self.forget_formation(0).await?;
+            self.leave_formation(0).await?;
             self.replica.links.set_formation(formation);
             Ok(())
         };
         // Several tell of it at once; what this node has got of it since stays.
         let is_due = |before| formation.follows(before) && !self.splits.has_left(formation);
-        self.replace(is_due, change).await
+        self.replace_engine(is_due, change).await
     }
 
     /// The same for another cluster, which has let this node in from an index on. Tells whether this node was still in `before`.
@@ -227,75 +231,76 @@ impl Survival {
         &self,
         before: FormationId,
         cluster: &History,
-        (index, settings): (u64, Followed),
+        (index, settings): (u64, AdoptedSettings),
     ) -> Result<bool, Error> {
         let mut is_done = false;
         let change = async || {
             let has_served = self.has_leader();
             self.stop_engine().await;
             // This node may have promised a lease to the leader that it leaves. It votes there no more, so that holds.
-            self.bring_along(cluster, has_served);
-            self.forget_formation(index).await?;
-            self.replica.state.time.forget();
+            self.keep_for_merge(cluster, has_served);
+            self.leave_formation(index).await?;
+            self.replica.state.time.reset();
             self.observers.upstream.forget_known();
             self.replica.enter_from(cluster.formation, settings, index);
             self.learn_history(cluster);
             is_done = true;
             Ok(())
         };
-        self.replace(|now| now == before, change).await?;
+        self.replace_engine(|now| now == before, change).await?;
         Ok(is_done)
     }
 
     /// Describes the applied state, which stays in memory when the log is dropped.
     fn applied_record(&self) -> Option<Record> {
-        let (own, applied) = (self.own_record()?, Position::at(self.replica.state.position().0?));
-        let position = Position { leader: applied.leader, index: applied.index, ..own.position };
-        Some(Record { kind: Kind::Memory, position, ..own })
+        let (record, applied) =
+            (self.log_record()?, Position::at(self.replica.state.position().0?));
+        let position = Position { leader: applied.leader, index: applied.index, ..record.position };
+        Some(Record { kind: Kind::Memory, position, ..record })
     }
 
     /// Keeps the state for a merge into `winner`, unless it is only an older copy. There is no engine.
-    fn bring_along(&self, winner: &History, has_served: bool) {
-        if let Some(own) =
+    fn keep_for_merge(&self, winner: &History, has_served: bool) {
+        if let Some(record) =
             self.applied_record().filter(|it| has_served || !winner.replaces(&it.history))
         {
-            self.splits.bring(&own, self.replica.state.with(Keyspace::fork), winner);
+            self.splits.queue_merge(&record, self.replica.state.with(Keyspace::fork), winner);
         }
     }
 
     /// Empties the log, and waits for a snapshot that stands at `index` or later. There is no engine.
-    async fn forget_formation(&self, index: u64) -> Result<(), Error> {
-        if let Some(own) = self.applied_record() {
-            *self.census.left.lock() = Some(own);
+    async fn leave_formation(&self, index: u64) -> Result<(), Error> {
+        if let Some(record) = self.applied_record() {
+            *self.census.former_state.lock() = Some(record);
         }
-        self.splits.note_left(self.replica.links.formation());
+        self.splits.mark_left(self.replica.links.formation());
         self.replica.state.await_snapshot(index);
         self.replica.snapshots.forget();
         self.replica.log.clear().await.map_err(|e| fatal(&e))?;
         self.replica.state.forget_position();
-        self.first_promise.forget();
+        self.bootstrap_promise.clear();
         Ok(())
     }
 
     /// Changes what the engine stands on while there is none, and starts the next. Does nothing if
     /// that is not due any more in the incarnation that this node is in when its turn has come.
-    async fn replace(
+    async fn replace_engine(
         &self,
         is_due: impl FnOnce(FormationId) -> bool,
         change: impl AsyncFnOnce() -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut turn = self.replica.engines.turn.lock().await;
+        let mut number = self.replica.engines.restart_lock.lock().await;
         if !is_due(self.replica.links.formation()) {
             return Ok(());
         }
         let phase = self.replica.engines.phase.borrow().clone();
-        if let Phase::Failed(why) = phase {
-            return Err(Error::Fatal(why));
+        if let Phase::Failed(reason) = phase {
+            return Err(Error::Fatal(reason));
         }
-        self.replica.engines.phase.send_replace(Phase::Changing);
+        self.replica.engines.phase.send_replace(Phase::Restarting);
         let replaced = async {
             change().await?;
-            self.observers.followers.forget(self.replica.state.applied_index());
+            self.observers.followers.clear_cache(self.replica.state.applied_index());
             let engines = &self.replica.engines;
             engines
                 .start(
@@ -310,8 +315,8 @@ impl Survival {
         match replaced.await {
             Ok(raft) => {
                 *self.replica.engine.write() = raft;
-                *turn = turn.saturating_add(1);
-                self.replica.engines.phase.send_replace(Phase::Running(*turn));
+                *number = number.saturating_add(1);
+                self.replica.engines.phase.send_replace(Phase::Running(*number));
                 self.replica.state.pending.changed.notify_one();
                 Ok(())
             }
@@ -330,15 +335,15 @@ impl Survival {
             tracing::warn!(%error, "the engine did not stop cleanly");
         }
         self.replica.engines.gate.lock().close();
-        self.replica.state.long.give_up();
-        self.replica.state.stand.tell(|| Seen::EngineStopped);
+        self.replica.state.long.abandon();
+        self.replica.state.witness.report(|| Seen::EngineStopped);
         raft.metrics().borrow_watched().current_term
     }
 
     /// Applies what is left of the log when the engine has stopped for good.
-    pub(crate) async fn finish(&self) -> Result<(), Error> {
+    pub(crate) async fn drain_log(&self) -> Result<(), Error> {
         self.replica.engines.gate.lock().close();
-        self.replica.state.long.give_up();
+        self.replica.state.long.abandon();
         self.apply_rest().await
     }
 
@@ -350,7 +355,7 @@ impl Survival {
         loop {
             let applied = self.replica.state.position().0;
             let from = applied.map_or(0, |id| id.index().saturating_add(1));
-            let to = from.saturating_add(STEP).min(end);
+            let to = from.saturating_add(READ_BATCH_LEN).min(end);
             if from >= to {
                 return Ok(());
             }

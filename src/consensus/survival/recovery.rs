@@ -11,11 +11,11 @@ use tokio::time::sleep;
 use super::arbiter::{self, Action, View};
 use super::decision::Verdict;
 use super::rebase::Basis;
-use super::reform::reformed_here;
+use super::reform::finish_reform;
 use super::resume;
 use super::shared::Survival;
-use super::silence::LOOK;
-use super::survey::ask;
+use super::silence::POLL_INTERVAL;
+use super::survey::ask_all;
 use super::takeover;
 use crate::consensus::error::Error;
 use crate::consensus::observers::sources::stale_after;
@@ -26,7 +26,7 @@ use crate::time::beat;
 
 /// How often a cluster is looked at that has a leader with a quorum, unless a process dies. A node
 /// without a cluster looks as often.
-const CALM: Duration = Duration::from_millis(100);
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// How old the last verdict of the census usually is at most.
 const VERDICT_AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -34,14 +34,15 @@ const VERDICT_AGE_MAX: Duration = Duration::from_secs(1);
 pub(crate) async fn run(shared: Arc<Survival>) {
     let mut dead = shared.dead.subscribe();
     loop {
-        let is_calm = shared.observers.is_led() || !shared.replica.links.formation().is_some();
-        let pause = if is_calm { beat::next(CALM) } else { sleep(LOOK) };
+        let is_idle =
+            shared.observers.has_live_leader() || !shared.replica.links.formation().is_some();
+        let pause = if is_idle { beat::next(IDLE_INTERVAL) } else { sleep(POLL_INTERVAL) };
         tokio::select! {
             _ = dead.changed() => {}
             () = pause => {}
         }
         let is_running = matches!(*shared.replica.engines.phase.borrow(), Phase::Running(_));
-        if is_running && shared.replica.is_formed() {
+        if is_running && shared.replica.has_entries() {
             step(&shared).await;
         }
     }
@@ -51,26 +52,27 @@ async fn step(shared: &Arc<Survival>) {
     let loss = &shared.loss;
     // A follower notes each word of its leader itself; the others know how old the last one was.
     if shared.replica.is_leader() || !shared.replica.votes() {
-        shared.observers.contact.hear_of(shared.observers.freshness().0);
+        shared.observers.contact.record_indirect(shared.observers.freshness().0);
     }
-    if let Some(taker) = shared
+    if let Some(holder) = shared
         .replica
         .yield_promise
-        .taker(&shared.replica.links.host)
-        .filter(|taker| *taker != shared.replica.node)
+        .holder(&shared.replica.links.host)
+        .filter(|holder| *holder != shared.replica.node)
     {
-        return loss.halt(format!("the majority is dead; node {taker} forms the cluster anew"));
+        return loss.halt(format!("the majority is dead; node {holder} forms the cluster anew"));
     }
     // `deaths` hears of each end from the kernel. Until then the locks need no look.
-    if shared.observers.is_led() && shared.dead.borrow().is_empty() && is_caught_up(shared) {
+    if shared.observers.has_live_leader() && shared.dead.borrow().is_empty() && is_caught_up(shared)
+    {
         loss.silence(true, shared.replica.timing().election_max);
-        return loss.rest();
+        return loss.clear_halt();
     }
-    let own = shared.replica.links.formation();
+    let current = shared.replica.links.formation();
     let mut view = shared.view().await;
     // Who leaves does not go on alone for its last moments.
-    let is_patient = view.is_led || shared.voters.leavers().contains(&shared.replica.node);
-    view.silence = loss.silence(is_patient, shared.replica.timing().election_max);
+    let resets_timer = view.is_led || shared.voters.leavers().contains(&shared.replica.node);
+    view.silence = loss.silence(resets_timer, shared.replica.timing().election_max);
     if !view.is_led || !view.has_quorum() {
         // After the look at who is dead: a claimant that was has nothing more to say.
         view.claim = match shared.replica.links.host.claim_over(shared.replica.links.formation()) {
@@ -79,30 +81,30 @@ async fn step(shared: &Arc<Survival>) {
         };
     }
     // The voters that a node knows of which has yet to catch up are those of the past.
-    let furthest = shared.observers.upstream.furthest(shared.replica.links.formation());
+    let committed = shared.observers.upstream.max_commit(shared.replica.links.formation());
     let last = view.last.map_or(0, |id| id.index());
-    if last < furthest && !view.has_quorum() {
-        loss.lose();
+    if last < committed && !view.has_quorum() {
+        loss.mark_lost();
     }
-    if last < furthest {
-        return halt(shared, &format!("this node has {last} of {furthest} committed entries"));
+    if last < committed {
+        return halt(shared, &format!("this node has {last} of {committed} committed entries"));
     }
     // Beyond what one that is dead may have begun alone.
-    let before = view.claim.map_or(own, |claim| claim.next);
-    let decided = arbiter::decide(&view);
-    let is_lost = !matches!(decided, Action::Rest) && !view.has_quorum();
+    let before = view.claim.map_or(current, |claim| claim.next);
+    let action = arbiter::decide(&view);
+    let is_lost = !matches!(action, Action::Idle) && !view.has_quorum();
     if is_lost {
-        loss.lose();
+        loss.mark_lost();
     }
-    match decided {
-        Action::Rest => loss.rest(),
+    match action {
+        Action::Idle => loss.clear_halt(),
         Action::Halt(reason) => halt(shared, &reason),
-        Action::Ask(nodes) => loss.note(ask(shared, &nodes, &Call::Survey).await),
+        Action::Ask(nodes) => loss.record_answers(ask_all(shared, &nodes, &Call::Survey).await),
         Action::Await(node) => {
             loss.halt(format!("the majority is dead; this node waits for node {node}, which has more entries; if that node is gone, run `quorate recover`"));
         }
-        Action::Collect(nodes) => collect(shared, next_of(shared, before), &nodes).await,
-        Action::Reform => go_on(shared, &view, own, next_of(shared, before)).await,
+        Action::Collect(nodes) => collect_promises(shared, next_id(shared, before), &nodes).await,
+        Action::Reform => try_reform(shared, &view, current, next_id(shared, before)).await,
         Action::TakeOver(other) => takeover::take_over(shared, other).await,
         Action::Follow(claim) => {
             loss.halt(format!("node {} went on without this one, which follows it", claim.by));
@@ -115,7 +117,7 @@ async fn step(shared: &Arc<Survival>) {
 fn halt(shared: &Survival, reason: &str) {
     // Observers believe in a dead leader for longer than voters, and would mislead the advice.
     let delay = stale_after(shared.replica.timing().election_max) + VERDICT_AGE_MAX;
-    let is_due = shared.census.unled_for(shared.has_leader()) >= delay;
+    let is_due = shared.census.leaderless_for(shared.has_leader()) >= delay;
     let remedy = match shared.census.verdict().filter(|_| is_due) {
         Some(Verdict::Wait(wait)) => wait.to_string(),
         Some(Verdict::Join(_)) => {
@@ -130,37 +132,39 @@ fn halt(shared: &Survival, reason: &str) {
 }
 
 /// Returns the incarnation that this node has asked the others to follow, or a new one.
-fn next_of(shared: &Survival, before: FormationId) -> FormationId {
-    let asked = shared.replica.yield_promise.next_of(shared.replica.node);
-    asked.filter(|it| it.succeeds(before)).unwrap_or_else(|| before.next(shared.replica.draw()))
+fn next_id(shared: &Survival, before: FormationId) -> FormationId {
+    let proposed = shared.replica.yield_promise.promised_to(shared.replica.node);
+    proposed
+        .filter(|it| it.succeeds(before))
+        .unwrap_or_else(|| before.next(shared.replica.random_u64()))
 }
 
-async fn go_on(shared: &Arc<Survival>, view: &View, own: FormationId, next: FormationId) {
-    let Ok(_founding) = shared.promises.founding.try_lock() else { return };
+async fn try_reform(shared: &Arc<Survival>, view: &View, current: FormationId, next: FormationId) {
+    let Ok(_guard) = shared.promises.founder_lock.try_lock() else { return };
     let (dead, voters) = (view.dead().len(), view.voters().len());
     let origin = format!("{dead} of {voters} voters were proven dead");
-    if !view.may_dead_have_more() {
-        return reform(shared, own, Basis::Own, next, origin).await;
+    if !view.may_miss_writes() {
+        return reform(shared, current, Basis::Local, next, origin).await;
     }
     let holders = shared.newer_copy().await.map(|copy| copy.position.holders).unwrap_or_default();
     if holders.iter().any(|(node, _)| *node != view.node && !view.others.contains_key(node)) {
         return halt(shared, "the majority is dead, and had given votes to other nodes");
     }
-    continue_as(shared, own, next, origin).await;
+    continue_as(shared, current, next, origin).await;
 }
 
 /// Continues with the newest copy on this machine.
 pub(super) async fn continue_as(
     shared: &Arc<Survival>,
-    own: FormationId,
+    current: FormationId,
     next: FormationId,
     origin: String,
 ) {
-    match newest_here(shared).await {
+    match newest_local_copy(shared).await {
         Ok((basis, epoch)) => {
             // A journal may be of a later epoch than the one that was promised.
             let next = FormationId { epoch: next.epoch.max(epoch.saturating_add(1)), ..next };
-            reform(shared, own, basis, next, origin).await;
+            reform(shared, current, basis, next, origin).await;
         }
         Err(error) => {
             shared.loss.halt(format!("the majority is dead; {error}"));
@@ -170,22 +174,22 @@ pub(super) async fn continue_as(
 }
 
 /// Returns the newest copy of this node's branch on this machine, and its epoch.
-pub(super) async fn newest_here(shared: &Survival) -> Result<(Basis, u64), Error> {
-    let own = shared.replica.links.history();
+pub(super) async fn newest_local_copy(shared: &Survival) -> Result<(Basis, u64), Error> {
+    let history = shared.replica.links.history();
     let Some(mut copy) = shared.newer_copy().await else {
-        return Ok((Basis::Own, own.formation.epoch));
+        return Ok((Basis::Local, history.formation.epoch));
     };
     let keyspace = resume::load(shared, &copy).await?;
-    let (epoch, index) = (copy.formation().epoch.max(own.formation.epoch), copy.position.index);
+    let (epoch, index) = (copy.formation().epoch.max(history.formation.epoch), copy.position.index);
     tracing::warn!(
         epoch,
         index,
         "continuing with the journal of a dead process, which is ahead of this node"
     );
     if copy.position.leader.is_none() {
-        copy.history = own.moved_to(FormationId { epoch, ..own.formation });
+        copy.history = history.for_formation(FormationId { epoch, ..history.formation });
     }
-    Ok((Basis::Given(Box::new((copy, keyspace))), epoch))
+    Ok((Basis::Loaded(Box::new((copy, keyspace))), epoch))
 }
 
 async fn reform(
@@ -197,7 +201,7 @@ async fn reform(
 ) {
     tracing::warn!(%before, %next, reason = origin, "forming the cluster anew from this node");
     match shared.rebase(before, basis, next).await {
-        Ok(true) => reformed_here(shared, next, origin),
+        Ok(true) => finish_reform(shared, next, origin),
         Ok(false) => {}
         Err(error) => tracing::error!(%error, "could not form the cluster anew"),
     }
@@ -205,10 +209,10 @@ async fn reform(
 
 fn is_caught_up(shared: &Survival) -> bool {
     shared.replica.log.last_index()
-        >= shared.observers.upstream.furthest(shared.replica.links.formation())
+        >= shared.observers.upstream.max_commit(shared.replica.links.formation())
 }
 
-async fn collect(shared: &Survival, next: FormationId, nodes: &[NodeId]) {
+async fn collect_promises(shared: &Survival, next: FormationId, nodes: &[NodeId]) {
     let loss = &shared.loss;
     if shared
         .replica
@@ -217,6 +221,6 @@ async fn collect(shared: &Survival, next: FormationId, nodes: &[NodeId]) {
         .is_ok()
     {
         let call = Call::Yield { to: shared.replica.node, next };
-        loss.note(ask(shared, nodes, &call).await);
+        loss.record_answers(ask_all(shared, nodes, &call).await);
     }
 }

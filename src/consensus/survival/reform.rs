@@ -14,46 +14,46 @@ use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 
 /// Notes that this node goes on as `next`, and tells the others.
-pub(crate) fn reformed_here(shared: &Arc<Survival>, next: FormationId, origin: String) {
-    shared.begin_anew_as(Some(origin));
-    tell_reformed(shared, next);
+pub(crate) fn finish_reform(shared: &Arc<Survival>, next: FormationId, origin: String) {
+    shared.reset_recovery(Some(origin));
+    announce(shared, next);
 }
 
 /// Tells all nodes that may be alive that the cluster goes on under `next`. Gossip tells them too,
 /// only later.
-fn tell_reformed(shared: &Arc<Survival>, next: FormationId) {
+fn announce(shared: &Arc<Survival>, next: FormationId) {
     let sessions = shared.replica.state.sessions().borrow().clone();
     let is_dead = |id| matches!(shared.replica.links.host.evidence(id), Evidence::Dead { .. });
     let mut others: BTreeMap<_, _> =
         sessions.into_values().map(|it| (it.node, it.placement)).collect();
     others.extend(shared.living.lock().iter().map(|it| (it.node, it.placement.clone())));
-    for (other, its) in
+    for (other, target) in
         others.into_iter().filter(|(id, _)| *id != shared.replica.node && !is_dead(*id))
     {
         let shared = Arc::clone(shared);
         let (node, placement) = (shared.replica.node, shared.replica.placement.clone());
         let call = Call::Reformed { formation: next, node, placement };
         tokio::spawn(async move {
-            let peer = shared.replica.links.peer(other, &its);
+            let peer = shared.replica.links.peer(other, &target);
             // A node that misses it learns it by gossip.
-            let _answer = shared.replica.links.call(&peer, &call, shared.call_max()).await;
+            let _answer = shared.replica.links.call(&peer, &call, shared.call_timeout()).await;
         });
     }
 }
 
 /// Takes the word of a survivor that the cluster goes on with it.
-pub(crate) fn reformed(
+pub(crate) fn handle_announcement(
     shared: &Arc<Survival>,
     formation: FormationId,
     node: NodeId,
     placement: Placement,
 ) -> Answer {
-    let own = shared.replica.links.formation();
+    let current = shared.replica.links.formation();
     let promised = shared.replica.yield_promise.is_for(formation);
     // On another branch, what this node has may be missing: `split` carries it over.
-    let has_all = formation.succeeds(own) && !shared.observers.is_led();
-    if !formation.follows(own) || !(promised || has_all) {
-        return Answer::Refused { reason: format!("in formation {own}") };
+    let is_successor = formation.succeeds(current) && !shared.observers.has_live_leader();
+    if !formation.follows(current) || !(promised || is_successor) {
+        return Answer::Refused { reason: format!("in formation {current}") };
     }
     let shared = Arc::clone(shared);
     tokio::spawn(async move {
@@ -80,17 +80,17 @@ pub(crate) async fn follow(shared: &Survival, next: FormationId) {
         return;
     }
     shared.replica.links.host.settle(before);
-    shared.begin_anew_as(None);
+    shared.reset_recovery(None);
 }
 
 /// Stops a node whose data folder `next` has made obsolete.
 pub(super) async fn stop(shared: &Survival, next: FormationId) {
     let before = shared.replica.links.formation();
-    let why = format!(
+    let reason = format!(
         "the cluster went on without this node as {next}; the data here are of {before}: move the data folder away to join anew"
     );
-    let _turn = shared.replica.engines.turn.lock().await;
-    shared.replica.engines.phase.send_replace(Phase::Failed(why));
+    let _guard = shared.replica.engines.restart_lock.lock().await;
+    shared.replica.engines.phase.send_replace(Phase::Failed(reason));
     // A program that embeds the node may keep running. It must not get another write acknowledged.
     let _stopped = shared.replica.raft().shutdown().await;
 }

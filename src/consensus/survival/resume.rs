@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::decision::{Peer, Plan, Verdict, View, decide};
 use super::rebase::Basis;
-use super::reform::reformed_here;
+use super::reform::finish_reform;
 use super::shared::Survival;
 use super::{probe, recovery};
 use crate::consensus::error::Error;
@@ -37,31 +37,31 @@ const PROMISES_MAX: usize = 64;
 /// The founders that this node has allowed to begin an incarnation.
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
-    given: Mutex<Vec<Record>>,
+    records: Mutex<Vec<Record>>,
     /// Held while this node begins an incarnation itself.
-    pub(super) founding: tokio::sync::Mutex<()>,
+    pub(super) founder_lock: tokio::sync::Mutex<()>,
 }
 
 impl Promises {
     pub(super) fn all(&self) -> Vec<Record> {
-        self.given.lock().clone()
+        self.records.lock().clone()
     }
 
     pub(super) fn give(&self, replica: &Replica, founder: (NodeId, Placement), next: FormationId) {
         let promise = promise_record(replica.node, founder, next);
-        let mut given = self.given.lock();
-        given.retain(|it| it.position != promise.position);
-        given.insert(0, promise);
-        given.truncate(PROMISES_MAX);
-        replica.state.record(|recorder| recorder.promised(&given));
+        let mut records = self.records.lock();
+        records.retain(|it| it.position != promise.position);
+        records.insert(0, promise);
+        records.truncate(PROMISES_MAX);
+        replica.state.record(|recorder| recorder.record_promises(&records));
     }
 
     /// Forgets the promises within this node's lineage, which has a leader again.
-    pub(super) fn settle(&self, replica: &Replica) {
-        let (mut given, lineage) = (self.given.lock(), replica.links.formation().lineage);
+    pub(super) fn clear_lineage(&self, replica: &Replica) {
+        let (mut records, lineage) = (self.records.lock(), replica.links.formation().lineage);
         let is_settled = |it: &mut Record| it.formation().lineage == lineage;
-        if !replica.yield_promise.is_bound() && given.extract_if(.., is_settled).count() > 0 {
-            replica.state.record(|recorder| recorder.promised(&given));
+        if !replica.yield_promise.is_active() && records.extract_if(.., is_settled).count() > 0 {
+            replica.state.record(|recorder| recorder.record_promises(&records));
         }
     }
 }
@@ -83,11 +83,11 @@ pub(crate) async fn answer(
     from: FormationId,
     next: FormationId,
 ) -> Answer {
-    let founding = shared.promises.founding.try_lock();
-    if founding.is_err() || !promise(shared, founder, from, next) {
+    let guard = shared.promises.founder_lock.try_lock();
+    if guard.is_err() || !promise(shared, founder, from, next) {
         return Answer::Refused { reason: "another node continues".to_owned() };
     }
-    drop(founding);
+    drop(guard);
     shared.answer_probe(&[], None).await
 }
 
@@ -97,13 +97,13 @@ fn promise(
     from: FormationId,
     next: FormationId,
 ) -> bool {
-    let (replica, own) = (&shared.replica, shared.replica.links.formation());
+    let (replica, current) = (&shared.replica, shared.replica.links.formation());
     // A member of the same branch stops voting, and drops its older state when `next` begins.
-    if replica.is_member() && own.branch() == from.branch() && !shared.has_leader() {
+    if replica.is_member() && current.branch() == from.branch() && !shared.has_leader() {
         if replica.yield_promise.promise(&replica.links.host, founder.0, next).is_err() {
             return false;
         }
-        shared.loss.promise_away();
+        shared.loss.mark_promised();
     }
     shared.promises.give(replica, founder, next);
     true
@@ -111,10 +111,10 @@ fn promise(
 
 /// Answers a survivor of release 0.3.0 that has the promises of all, and has found the newest
 /// journal on this machine. It asks again until `next` has begun.
-pub(crate) fn succeed(shared: &Arc<Survival>, next: FormationId) -> Answer {
+pub(crate) fn answer_legacy(shared: &Arc<Survival>, next: FormationId) -> Answer {
     let (shared, before) = (Arc::clone(shared), shared.replica.links.formation());
     tokio::spawn(async move {
-        if let Ok(_founding) = shared.promises.founding.try_lock()
+        if let Ok(_guard) = shared.promises.founder_lock.try_lock()
             && next.follows(before)
             && !shared.has_leader()
         {
@@ -130,12 +130,12 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
     let replica = &shared.replica;
     let is_remote = |node: &NodeId| replica.links.host.evidence(*node) == Evidence::Unknown;
     // The processes of one machine never split by themselves.
-    let may_branch = replica.own.conduct.is_fleet
+    let may_branch = replica.local.policy.is_fleet
         || !replica.is_member()
         || replica.voters().iter().any(is_remote);
     let is_due = !plan.is_branch || view.is_forced || may_branch && age >= BRANCH_DELAY;
     let is_settled =
-        replica.is_member() || !replica.is_formed() && shared.census.surroundings.lock().is_settled;
+        replica.is_member() || !replica.has_entries() && shared.census.discovery.lock().is_settled;
     if !is_due || !is_settled || replica.state.pending.is_retired() {
         return;
     }
@@ -145,10 +145,10 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
             true => "no majority was heard, and lost_majority is continue",
             false => "most voters were proven dead or stayed away, and may have had a newer state",
         };
-        (before.branch_off(view.peers().count(), replica.draw()), origin)
+        (before.branch_off(view.peers().count(), replica.random_u64()), origin)
     } else {
         (
-            before.next(replica.draw()),
+            before.next(replica.random_u64()),
             "the voters were proven dead, and this node had the newest state",
         )
     };
@@ -160,7 +160,7 @@ pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age
             *shared.census.warning.lock() = (may_be_old && is_known).then(|| text.to_owned());
         }
         // Two founders that have refused each other must not meet again at once.
-        Ok(false) => tokio::time::sleep(Duration::from_millis(replica.draw() % 1_000)).await,
+        Ok(false) => tokio::time::sleep(Duration::from_millis(replica.random_u64() % 1_000)).await,
         Err(error) if replica.is_member() => {
             tracing::error!(%error, "cannot continue with the newest state");
             tokio::time::sleep(READ_INTERVAL).await;
@@ -179,18 +179,18 @@ pub(super) async fn resume(
     origin: &str,
 ) -> Result<bool, Error> {
     let (replica, from) = (&shared.replica, plan.copy.formation());
-    let _founding = shared.promises.founding.lock().await;
+    let _guard = shared.promises.founder_lock.lock().await;
     if !from.is_some() {
         // The file names no history. It is older than an empty cluster that began without it.
         let serving = view.others.iter().filter(|it| it.report.leader.is_some());
         let dates = serving.filter_map(|it| it.report.formation?.founded_at().checked_sub(1));
         next = FormationId::founded(
             dates.fold(replica.clock.now().as_millis(), u64::min),
-            replica.draw(),
+            replica.random_u64(),
         );
     }
     let (before, founder) = (replica.links.formation(), (replica.node, replica.placement.clone()));
-    let basis = basis(shared, &view, &plan.copy).await?;
+    let basis = load_basis(shared, &view, &plan.copy).await?;
     if !promise(shared, founder.clone(), from, next) {
         return Ok(false);
     }
@@ -198,16 +198,16 @@ pub(super) async fn resume(
     let ask = async |mut other: Peer| {
         if other.report.is_legacy() {
             let follows = other.report.formation.is_some_and(|it| it.branch() == from.branch());
-            return shared.complete(other, follows.then_some(next)).await;
+            return shared.complete_legacy(other, follows.then_some(next)).await;
         }
         let peer = replica.links.peer(other.node, &other.placement);
-        let answer = replica.links.call_unformed(&peer, &call, probe::ANSWER_MAX).await;
-        other.report = probe::read(answer.ok()?)?;
+        let answer = replica.links.call_unformed(&peer, &call, probe::CALL_TIMEOUT).await;
+        other.report = probe::parse_report(answer.ok()?)?;
         Some(other)
     };
     let answers = join_all(std::mem::take(&mut view.others).into_iter().map(ask)).await;
     let Some(others) = answers.into_iter().collect() else { return Ok(false) };
-    let view = View { others, own: shared.own_peer(&[]).await, ..view };
+    let view = View { others, local: shared.local_peer(&[]).await, ..view };
     if !matches!(decide(&view), Verdict::Resume(again) if *again == *plan) {
         return Ok(false);
     }
@@ -219,20 +219,20 @@ pub(super) async fn resume(
     }
     let is_done = shared.rebase(before, basis, next).await?;
     if is_done {
-        reformed_here(shared, next, origin.to_owned());
+        finish_reform(shared, next, origin.to_owned());
     }
     Ok(is_done)
 }
 
-async fn basis(shared: &Survival, view: &View, copy: &Record) -> Result<Basis, Error> {
+async fn load_basis(shared: &Survival, view: &View, copy: &Record) -> Result<Basis, Error> {
     if copy.kind == Kind::Log {
-        return Ok(Basis::Own);
+        return Ok(Basis::Local);
     }
     let mut keyspace = load(shared, copy).await?;
     if !keyspace.sessions().values().any(|it| view.peers().any(|peer| peer.node == it.node)) {
         keyspace.end_all_sessions();
     }
-    Ok(Basis::Given(Box::new((copy.clone(), keyspace))))
+    Ok(Basis::Loaded(Box::new((copy.clone(), keyspace))))
 }
 
 /// Returns the state of a copy that is on this node or on its machine.

@@ -12,57 +12,57 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::shared::Survival;
-use crate::consensus::config::{Timing, heartbeat_over};
-use crate::consensus::replica::peers::SAMPLE;
+use crate::consensus::config::{Timing, min_heartbeat};
+use crate::consensus::replica::peers::SAMPLE_INTERVAL;
 use crate::consensus::replica::restart::PROMISE_MAX;
 use crate::consensus::voters::manager::hand_over;
 use crate::time::beat;
 
 /// How long the leader leaves the followers to start their engines again.
-const RESTART: Duration = Duration::from_millis(100);
+const RESTART_GRACE: Duration = Duration::from_millis(100);
 
 /// For how long shorter times must have been enough before they are taken.
-const SHORTER_AFTER: Duration = Duration::from_secs(20);
+const SHORTEN_DELAY: Duration = Duration::from_secs(20);
 
 /// Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
-    let mut changes = shared.replica.state.followed.subscribe();
-    let mut samples = beat::every(SAMPLE);
-    let mut needed = Instant::now();
+    let mut changes = shared.replica.state.settings.subscribe();
+    let mut samples = beat::every(SAMPLE_INTERVAL);
+    let mut last_needed = Instant::now();
     loop {
-        if !shared.replica.engines.timing().is_for_engine(&shared.replica.timing()) {
+        if !shared.replica.engines.timing().same_for_engine(&shared.replica.timing()) {
             retime(&shared).await;
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            _ = samples.tick() => measure(&shared, &mut needed),
+            _ = samples.tick() => measure(&shared, &mut last_needed),
         }
     }
 }
 
 /// Allows for the round trip to the furthest member of the Raft group. `needed` is when the present allowance was last needed.
-fn measure(shared: &Survival, needed: &mut Instant) {
+fn measure(shared: &Survival, last_needed: &mut Instant) {
     let peers = &shared.replica.links.peers;
     peers.sample(shared.replica.links.transport.round_trips());
     let membership = shared.replica.membership();
     // Those that are about to vote count too: a change now needs no other leader.
     let is_small = membership.voter_ids().count() < shared.replica.voting().target.min(3);
-    let own = shared.replica.is_member().then(|| shared.replica.links.formation());
+    let current = shared.replica.is_member().then(|| shared.replica.links.formation());
     let living = shared.living.lock();
     let arriving =
-        living.iter().filter(|it| is_small && (it.formation.is_none() || it.formation == own));
+        living.iter().filter(|it| is_small && (it.formation.is_none() || it.formation == current));
     let arriving = arriving.map(|it| it.node).filter(|node| peers.may_vote(*node));
     let all = membership.nodes().map(|(node, _)| *node).chain(arriving);
     let furthest = all.map(|node| peers.round_trip(node)).max();
     drop(living);
     let furthest = furthest.unwrap_or_default();
     let (now, before) =
-        (heartbeat_over(furthest), heartbeat_over(*shared.replica.state.round_trip.borrow()));
+        (min_heartbeat(furthest), min_heartbeat(*shared.replica.state.round_trip.borrow()));
     if now >= before {
-        *needed = Instant::now();
+        *last_needed = Instant::now();
     }
-    if now > before || now < before && needed.elapsed() > SHORTER_AFTER {
-        *needed = Instant::now();
+    if now > before || now < before && last_needed.elapsed() > SHORTEN_DELAY {
+        *last_needed = Instant::now();
         shared.replica.state.round_trip.send_replace(furthest);
         let Timing { heartbeat, election_min, election_max, .. } = shared.replica.timing();
         tracing::info!(round_trip = ?furthest, ?heartbeat, ?election_min, ?election_max, "the times follow the distance to the voters");
@@ -72,11 +72,12 @@ fn measure(shared: &Survival, needed: &mut Instant) {
 async fn retime(shared: &Survival) {
     if shared.replica.is_leader() && shared.replica.voters().len() > 1 {
         // The followers vote again once their promises are over.
-        sleep(RESTART + PROMISE_MAX).await;
+        sleep(RESTART_GRACE + PROMISE_MAX).await;
         let others = shared.replica.voters().into_iter().filter(|id| *id != shared.replica.node);
-        let heir = others.min_by_key(|id| shared.replica.answered(*id).unwrap_or(Duration::MAX));
-        if let Some(heir) = heir.filter(|_| shared.replica.is_leader()) {
-            hand_over(&shared.voters, heir).await;
+        let successor =
+            others.min_by_key(|id| shared.replica.last_ack_age(*id).unwrap_or(Duration::MAX));
+        if let Some(successor) = successor.filter(|_| shared.replica.is_leader()) {
+            hand_over(&shared.voters, successor).await;
         }
     }
     // A new engine would elect itself.

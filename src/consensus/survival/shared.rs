@@ -9,8 +9,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::bootstrap_promise::BootstrapPromise;
 use super::census::Census;
-use super::first_promise::FirstPromise;
 use super::formation::Candidate;
 use super::loss::MajorityLoss;
 use super::proof::Proofs;
@@ -28,7 +28,7 @@ pub(crate) struct Survival {
     pub(crate) observers: Arc<Observers>,
     pub(crate) requests: Arc<Requests>,
     pub(crate) voters: Arc<Voters>,
-    pub(crate) first_promise: FirstPromise,
+    pub(crate) bootstrap_promise: BootstrapPromise,
     pub(crate) loss: MajorityLoss,
     /// The nodes whose locks show that their processes have ended, while their sessions are open still.
     pub(crate) dead: watch::Sender<BTreeSet<NodeId>>,
@@ -42,14 +42,14 @@ pub(crate) struct Survival {
 
 impl Survival {
     pub(crate) fn new(voters: Arc<Voters>) -> Self {
-        let (first_promise, loss) = (FirstPromise::default(), MajorityLoss::default());
+        let (bootstrap_promise, loss) = (BootstrapPromise::default(), MajorityLoss::default());
         let (living, proofs, splits, census, promises) = Default::default();
         Self {
             replica: Arc::clone(&voters.replica),
             observers: Arc::clone(&voters.observers),
             requests: Arc::clone(&voters.requests),
             voters,
-            first_promise,
+            bootstrap_promise,
             loss,
             dead: watch::Sender::default(),
             living,
@@ -62,26 +62,27 @@ impl Survival {
 
     /// Names a cluster that is founded now.
     pub(crate) fn new_formation(&self) -> FormationId {
-        FormationId::founded(self.replica.clock.now().as_millis(), self.replica.draw())
+        FormationId::founded(self.replica.clock.now().as_millis(), self.replica.random_u64())
     }
 
     /// Returns whether this node is a member, and has a leader that a quorum follows.
     pub(crate) fn has_leader(&self) -> bool {
-        self.replica.is_member() && self.observers.is_led()
+        self.replica.is_member() && self.observers.has_live_leader()
     }
 
     /// Tells whether this node has applied the opening of its own session in its incarnation.
     pub(crate) fn is_current(&self) -> bool {
-        let own = self.replica.state.pending.session();
-        self.replica.is_member() && own.is_some_and(|own| self.replica.state.is_open(own))
+        let session = self.replica.state.pending.session();
+        self.replica.is_member()
+            && session.is_some_and(|session| self.replica.state.is_open(session))
     }
 
     /// Notes that this node has come into another incarnation, and why that was formed if this node
     /// did it.
-    pub(crate) fn begin_anew_as(&self, origin: Option<String>) {
-        self.loss.done(origin);
-        self.census.forget();
+    pub(crate) fn reset_recovery(&self, origin: Option<String>) {
+        self.loss.reset(origin);
+        self.census.clear_verdict();
         self.observers.contact.renew();
-        self.replica.yield_promise.forget();
+        self.replica.yield_promise.clear();
     }
 }

@@ -8,36 +8,36 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often the locks are looked at.
-pub(crate) const LOOK: Duration = Duration::from_millis(25);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// More than this between two looks is time in which this process itself stood still.
-const STEP_MAX: Duration = LOOK.saturating_mul(4);
+const GAP_MAX: Duration = POLL_INTERVAL.saturating_mul(4);
 
 /// For how long no leader with a quorum was heard, while this process ran.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
-    looked: Option<Instant>,
-    pub(super) lasted: Duration,
+    last_update: Option<Instant>,
+    pub(super) elapsed: Duration,
 }
 
 impl Silence {
     /// Looks again. `is_led` becomes false after `noticed`, which counts from the beginning.
-    pub(crate) fn look(&mut self, is_led: bool, noticed: Duration) -> Duration {
+    pub(crate) fn update(&mut self, has_leader: bool, initial: Duration) -> Duration {
         let now = Instant::now();
-        let before = self.looked.replace(now);
-        if is_led {
+        let before = self.last_update.replace(now);
+        if has_leader {
             *self = Self::default();
             return Duration::ZERO;
         }
-        self.lasted = match before {
-            None => noticed,
-            Some(before) => self.lasted.saturating_add(now.duration_since(before).min(STEP_MAX)),
+        self.elapsed = match before {
+            None => initial,
+            Some(before) => self.elapsed.saturating_add(now.duration_since(before).min(GAP_MAX)),
         };
-        self.lasted
+        self.elapsed
     }
 
     /// Begins anew.
     pub(crate) fn restart(&mut self) {
-        *self = Self { looked: Some(Instant::now()), lasted: Duration::ZERO };
+        *self = Self { last_update: Some(Instant::now()), elapsed: Duration::ZERO };
     }
 }
 
@@ -46,22 +46,22 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn time_in_which_this_process_stood_still_is_no_silence_of_others() {
+    async fn a_local_stall_does_not_count_as_silence() {
         let mut silence = Silence::default();
-        let noticed = Duration::from_millis(400);
-        assert_eq!(silence.look(true, noticed), Duration::ZERO);
+        let initial = Duration::from_millis(400);
+        assert_eq!(silence.update(true, initial), Duration::ZERO);
         tokio::time::advance(Duration::from_secs(60)).await;
-        assert_eq!(silence.look(false, noticed), noticed);
+        assert_eq!(silence.update(false, initial), initial);
         tokio::time::advance(Duration::from_secs(60)).await;
-        assert_eq!(silence.look(false, noticed), noticed + STEP_MAX);
+        assert_eq!(silence.update(false, initial), initial + GAP_MAX);
         for _ in 0..40 {
-            tokio::time::advance(LOOK).await;
-            silence.look(false, noticed);
+            tokio::time::advance(POLL_INTERVAL).await;
+            silence.update(false, initial);
         }
-        assert_eq!(silence.look(false, noticed), noticed + STEP_MAX + LOOK * 40);
-        assert_eq!(silence.look(true, noticed), Duration::ZERO);
-        assert_eq!(silence.look(false, noticed), noticed);
+        assert_eq!(silence.update(false, initial), initial + GAP_MAX + POLL_INTERVAL * 40);
+        assert_eq!(silence.update(true, initial), Duration::ZERO);
+        assert_eq!(silence.update(false, initial), initial);
         silence.restart();
-        assert_eq!(silence.look(false, noticed), Duration::ZERO);
+        assert_eq!(silence.update(false, initial), Duration::ZERO);
     }
 }

@@ -26,22 +26,22 @@ use crate::keyspace::Keyspace;
 
 /// How many of the incarnations that this node has left it reports, and how many it remembers.
 const REPORTED_MAX: usize = 16;
-const LEFT_MAX: usize = 1024;
+const REMEMBERED_MAX: usize = 1024;
 /// A node follows the successor of its incarnation once it has had no leader for so many times the
 /// longest election.
-const UNLED_ELECTIONS: u32 = 4;
+const LEADERLESS_ELECTIONS: u32 = 4;
 /// How long a better cluster must have served before a node yields to it. Gossip tells both sides of
 /// each other meanwhile.
 const YIELD_DELAY: Duration = Duration::from_secs(1);
 /// The delay for a cluster of lower rank. The node's own may be about to serve again.
 const YIELD_DELAY_LONG: Duration = Duration::from_secs(5);
 /// How long a leader may take to let a node return, and for one step of that.
-const RETURN_MAX: Duration = Duration::from_secs(2);
-const STEP_MAX: Duration = Duration::from_millis(500);
+const RETURN_TIMEOUT: Duration = Duration::from_secs(2);
+const STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state of an incarnation that this node has left for another cluster.
 #[derive(Debug)]
-pub(crate) struct Brought {
+pub(crate) struct DivergedState {
     pub(crate) formation: FormationId,
     pub(crate) applied: u64,
     /// The revision up to which the other cluster has had the same keys.
@@ -56,11 +56,11 @@ pub(crate) struct Brought {
 #[derive(Debug, Default)]
 struct Inner {
     /// The other incarnations that living nodes are in: since when, and the address of one.
-    met: BTreeMap<FormationId, (Instant, SocketAddr)>,
-    left: VecDeque<FormationId>,
+    rivals: BTreeMap<FormationId, (Instant, SocketAddr)>,
+    former: VecDeque<FormationId>,
     /// The branch whose ancestry this node knows.
-    known: Branch,
-    brought: Vec<Brought>,
+    known_branch: Branch,
+    diverged: Vec<DivergedState>,
     guard: Arc<()>,
 }
 
@@ -70,29 +70,29 @@ pub(crate) struct Splits(Mutex<Inner>);
 
 impl Splits {
     pub(crate) fn has_left(&self, formation: FormationId) -> bool {
-        self.0.lock().left.contains(&formation)
+        self.0.lock().former.contains(&formation)
     }
 
     pub(super) fn last_left(&self) -> Vec<FormationId> {
-        self.0.lock().left.iter().rev().take(REPORTED_MAX).copied().collect()
+        self.0.lock().former.iter().rev().take(REPORTED_MAX).copied().collect()
     }
 
-    pub(super) fn note_left(&self, formation: FormationId) {
+    pub(super) fn mark_left(&self, formation: FormationId) {
         let mut inner = self.0.lock();
-        if inner.left.len() >= LEFT_MAX {
-            inner.left.pop_front();
+        if inner.former.len() >= REMEMBERED_MAX {
+            inner.former.pop_front();
         }
-        inner.left.push_back(formation);
+        inner.former.push_back(formation);
     }
 
     pub(super) fn knows_history_of(&self, formation: FormationId) -> bool {
-        self.0.lock().known == formation.branch()
+        self.0.lock().known_branch == formation.branch()
     }
 
     /// Queues the state of `copy` for a merge into `winner`.
-    pub(crate) fn bring(&self, copy: &Record, keyspace: Keyspace, winner: &History) {
+    pub(crate) fn queue_merge(&self, copy: &Record, keyspace: Keyspace, winner: &History) {
         let (mut inner, since) = (self.0.lock(), copy.history.diverged_at(winner));
-        let brought = Brought {
+        let state = DivergedState {
             formation: copy.formation(),
             applied: copy.position.index,
             since: since.unwrap_or(0),
@@ -100,12 +100,12 @@ impl Splits {
             keyspace,
             _guard: Arc::clone(&inner.guard),
         };
-        inner.brought.push(brought);
+        inner.diverged.push(state);
     }
 
     /// Takes a state that this node has brought from another cluster.
-    pub(crate) fn take_brought(&self) -> Option<Brought> {
-        self.0.lock().brought.pop()
+    pub(crate) fn take_diverged(&self) -> Option<DivergedState> {
+        self.0.lock().diverged.pop()
     }
 
     pub(crate) fn is_merging(&self) -> bool {
@@ -117,28 +117,28 @@ impl Survival {
     /// Returns whether this node's cluster never yields: it is not provisional, and a member has a
     /// data folder or runs release 0.2.0.
     pub(crate) fn is_pinned(&self) -> bool {
-        let (own, peers) = (self.replica.links.history(), &self.replica.links.peers);
+        let (ours, peers) = (self.replica.links.history(), &self.replica.links.peers);
         let is_durable = |node: NodeId| peers.traits(node).is_some_and(|it| it.is_durable);
         let pins = |it: &Candidate| {
-            it.formation == Some(own.formation)
+            it.formation == Some(ours.formation)
                 && peers.traits(it.node).is_none_or(|it| it.is_durable)
         };
         let has_pin = self.replica.log.is_durable()
             || self.replica.voters().into_iter().any(is_durable)
             || self.living.lock().iter().any(pins);
-        has_pin && self.replica.is_formed() && !own.is_provisional()
+        has_pin && self.replica.has_entries() && !ours.is_provisional()
     }
 
     /// Notes the ancestry of the incarnation that this node has entered.
     pub(crate) fn learn_history(&self, history: &History) {
         self.replica.links.set_history(history);
-        self.splits.0.lock().known = history.formation.branch();
+        self.splits.0.lock().known_branch = history.formation.branch();
         self.replica.state.record(|recorder| self.replica.state.record_position(recorder));
     }
 
     /// Says for people which other clusters have stood beside this one for long.
     pub(crate) fn lasting_splits(&self) -> Vec<(FormationId, String)> {
-        let own = self.replica.links.formation();
+        let ours = self.replica.links.formation();
         let remedy = if self.is_pinned() {
             "Neither yields if each has a data folder or a node of release 0.2.0. Back one of them up, stop it, and start its nodes with empty data folders"
         } else {
@@ -146,10 +146,10 @@ impl Survival {
         };
         let inner = self.splits.0.lock();
         let lasting =
-            inner.met.iter().filter(|(_, (since, _))| since.elapsed() > YIELD_DELAY_LONG * 2);
+            inner.rivals.iter().filter(|(_, (since, _))| since.elapsed() > YIELD_DELAY_LONG * 2);
         let describe = |(other, (_, at)): (&FormationId, &(Instant, SocketAddr))| {
             let text = format!(
-                "the fleet is split: this node is in cluster {own}, and the node at {at} in {other}. {remedy}"
+                "the fleet is split: this node is in cluster {ours}, and the node at {at} in {other}. {remedy}"
             );
             (*other, text)
         };
@@ -159,19 +159,19 @@ impl Survival {
 
 /// Notes the incarnations of `others`, and follows a successor of this node's own. That needs no
 /// probe, so it also works with release 0.2.0.
-pub(crate) async fn meet(shared: &Survival, others: &[Candidate]) {
-    let (own, is_formed) = (shared.replica.links.formation(), shared.replica.is_formed());
+pub(crate) async fn track_rivals(shared: &Survival, others: &[Candidate]) {
+    let (ours, is_formed) = (shared.replica.links.formation(), shared.replica.has_entries());
     let seen = others.iter().filter_map(|it| Some((it.formation?, it.placement.address)));
-    let seen = seen.filter(|(it, _)| is_formed && *it != own && !own.succeeds(*it));
+    let seen = seen.filter(|(it, _)| is_formed && *it != ours && !ours.succeeds(*it));
     let successor = {
-        let Inner { met, left, .. } = &mut *shared.splits.0.lock();
-        let since = |it| met.get(&it).map_or_else(Instant::now, |(since, _)| *since);
-        *met = seen.map(|(it, address)| (it, (since(it), address))).collect();
-        met.keys().copied().filter(|it| it.succeeds(own) && !left.contains(it)).max()
+        let Inner { rivals, former, .. } = &mut *shared.splits.0.lock();
+        let since = |it| rivals.get(&it).map_or_else(Instant::now, |(since, _)| *since);
+        *rivals = seen.map(|(it, address)| (it, (since(it), address))).collect();
+        rivals.keys().copied().filter(|it| it.succeeds(ours) && !former.contains(it)).max()
     };
-    let unled = shared.census.unled_for(shared.has_leader());
+    let leaderless = shared.census.leaderless_for(shared.has_leader());
     if let Some(next) = successor
-        && unled >= shared.replica.timing().election_max * UNLED_ELECTIONS
+        && leaderless >= shared.replica.timing().election_max * LEADERLESS_ELECTIONS
     {
         reform::follow(shared, next).await;
     }
@@ -179,17 +179,18 @@ pub(crate) async fn meet(shared: &Survival, others: &[Candidate]) {
 
 /// Yields to `cluster`, if the verdict has stood for long enough.
 pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age: Duration) {
-    let (replica, own, formation) = (&shared.replica, view.own.report.history(), cluster.formation);
+    let (replica, ours, formation) =
+        (&shared.replica, view.local.report.history(), cluster.formation);
     // An empty node enters by itself; see `formation`.
-    if formation == own.formation || !replica.is_formed() && !shared.splits.has_left(formation) {
+    if formation == ours.formation || !replica.has_entries() && !shared.splits.has_left(formation) {
         return;
     }
-    if replica.log.is_durable() && replica.is_formed() && cluster.replaces(&own) {
+    if replica.log.is_durable() && replica.has_entries() && cluster.replaces(&ours) {
         return reform::stop(shared, formation).await;
     }
     // A node without a session has served no client.
-    let is_clear = cluster.outranks(&own) || shared.has_leader() || !shared.is_current();
-    if age < if is_clear { YIELD_DELAY } else { YIELD_DELAY_LONG } {
+    let yields_soon = cluster.outranks(&ours) || shared.has_leader() || !shared.is_current();
+    if age < if yields_soon { YIELD_DELAY } else { YIELD_DELAY_LONG } {
         return;
     }
     let members = view.others.iter().filter(|it| it.report.formation == Some(formation));
@@ -198,18 +199,18 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
     let Some((leader, placement)) = leaders.next() else { return };
     let (peer, call) =
         (replica.links.peer(leader, &placement), Call::Return { node: replica.node });
-    let answer = replica.links.call_in(formation, &peer, &call, RETURN_MAX).await;
+    let answer = replica.links.call_in(formation, &peer, &call, RETURN_TIMEOUT).await;
     let Ok(Answer::ReadIndex { index, .. }) = answer else { return };
     let Some(settings) = shared.requests.ask_settings([(leader, &placement)].into_iter()).await
     else {
         return;
     };
-    let before = own.formation;
+    let before = ours.formation;
     tracing::warn!(%before, %formation, leader = %placement.address, "met another cluster of this fleet; joining it");
     match shared.yield_to(before, cluster, (index, settings)).await {
         Ok(true) => {
-            shared.observers.upstream.meet([(leader, placement)]);
-            shared.begin_anew_as(Some(format!("cluster {before} has yielded to it")));
+            shared.observers.upstream.add_known([(leader, placement)]);
+            shared.reset_recovery(Some(format!("cluster {before} has yielded to it")));
         }
         Ok(false) => {}
         Err(error) => tracing::error!(%error, "could not join the other cluster"),
@@ -217,12 +218,12 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
 }
 
 /// Answers a node that wants to come in with an empty log. If it is a member still, this leader lets it go first.
-pub(crate) async fn let_return(shared: &Survival, node: NodeId) -> Answer {
+pub(crate) async fn answer_return(shared: &Survival, node: NodeId) -> Answer {
     let confirmed = read_index::answer(&shared.requests, shared.replica.node, None).await;
     let Answer::ReadIndex { index, at } = confirmed else { return confirmed };
     // The node asks again if this takes too long.
     let _late =
-        timeout(STEP_MAX, shared.replica.state.applied().wait_for(|applied| *applied >= index))
+        timeout(STEP_TIMEOUT, shared.replica.state.applied().wait_for(|applied| *applied >= index))
             .await
             .is_err();
     // Before the index: a snapshot that stands there has this membership or a later one.
@@ -234,10 +235,11 @@ pub(crate) async fn let_return(shared: &Survival, node: NodeId) -> Answer {
     if session.is_none() && !is_listed && shared.replica.state.applied_index() >= index {
         return Answer::ReadIndex { index: shared.replica.state.applied_index(), at };
     }
-    shared.voters.memory.note_leaver(node, session);
+    shared.voters.tracker.record_leaver(node, session);
     if let Some(session) = session {
         // The node asks again.
-        let _late = timeout(STEP_MAX, shared.requests.propose(Action::Expire { session })).await;
+        let _late =
+            timeout(STEP_TIMEOUT, shared.requests.propose(Action::Expire { session })).await;
     }
     Answer::Refused { reason: format!("node {node} is a member still") }
 }

@@ -9,21 +9,21 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::arbiter::{Other, SurveyAnswer, View};
+use super::arbiter::{PeerStatus, SurveyAnswer, View};
 use super::shared::Survival;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId};
 
 /// How long one question among survivors may take at least.
-const CALL_MAX: Duration = Duration::from_millis(300);
+const CALL_TIMEOUT_MIN: Duration = Duration::from_millis(300);
 
 impl Survival {
     /// How long one question among survivors may take.
-    pub(crate) fn call_max(&self) -> Duration {
+    pub(crate) fn call_timeout(&self) -> Duration {
         let living = self.living.lock();
         let furthest = living.iter().map(|it| self.replica.links.peers.round_trip(it.node)).max();
-        CALL_MAX + furthest.unwrap_or_default() * 2
+        CALL_TIMEOUT_MIN + furthest.unwrap_or_default() * 2
     }
 
     /// Looks at every known node.
@@ -34,63 +34,64 @@ impl Survival {
         let peers = self.replica.state.sessions();
         let with_session: Vec<_> = peers.borrow().values().map(|peer| peer.node).collect();
         let known: BTreeSet<_> = voters.chain(with_session).collect();
-        let (is_current, is_led) = (self.is_current(), self.observers.is_led());
+        let (is_current, is_led) = (self.is_current(), self.observers.has_live_leader());
         let last = self.replica.last_log_id().await;
         let (host, peers) = (&self.replica.links.host, &self.replica.links.peers);
         let other = |id: &NodeId| {
             let evidence = host.evidence(*id);
-            let other = Other {
+            let other = PeerStatus {
                 evidence,
-                told: self.loss.told(*id),
+                answer: self.loss.answer_of(*id),
                 is_in_memory: !is_led && host.is_in_memory(*id),
                 may_continue: evidence == Evidence::Alive && peers.may_vote(*id),
             };
             (*id, other)
         };
         let others = known.iter().filter(|id| **id != self.replica.node).map(other).collect();
-        let lost = self.loss.lost().unwrap_or_else(Instant::now);
-        let apart = self.observers.contact.led().map(|at| lost.saturating_duration_since(at));
-        let conduct = self.replica.own.conduct;
+        let lost = self.loss.lost_at().unwrap_or_else(Instant::now);
+        let isolated_for =
+            self.observers.contact.last_quorum().map(|at| lost.saturating_duration_since(at));
+        let policy = self.replica.local.policy;
         View {
             node: self.replica.node,
             configurations,
             others,
             is_led,
             is_current,
-            apart,
+            isolated_for,
             last,
             is_durable: self.replica.log.is_durable(),
             silence: Duration::ZERO,
             silence_max: self.replica.timing().session_timeout,
             claim: None,
-            may_vote: conduct.may_vote,
-            is_fleet: conduct.is_fleet,
+            may_vote: policy.may_vote,
+            is_fleet: policy.is_fleet,
             lost_for: lost.elapsed(),
-            is_promised_away: self.loss.is_promised_away(),
+            has_promised: self.loss.has_promised(),
         }
     }
 }
 
 /// Asks several nodes at once.
-pub(crate) async fn ask(
+pub(crate) async fn ask_all(
     shared: &Survival,
     nodes: &[NodeId],
     call: &Call,
 ) -> Vec<(NodeId, SurveyAnswer)> {
-    let one = async |node: &NodeId| {
+    let ask = async |node: &NodeId| {
         let Some(placement) = shared.observers.placement_of(*node) else {
             return (*node, SurveyAnswer::Silent);
         };
         let peer = shared.replica.links.peer(*node, &placement);
-        let told = match shared.replica.links.call(&peer, call, shared.call_max()).await {
-            Ok(Answer::Surveyed { is_led: true, .. }) => SurveyAnswer::Led,
+        let reply = match shared.replica.links.call(&peer, call, shared.call_timeout()).await {
+            Ok(Answer::Surveyed { is_led: true, .. }) => SurveyAnswer::HasLeader,
             Ok(Answer::Surveyed { is_promised: true, last, .. }) => SurveyAnswer::Promised { last },
             Ok(Answer::Surveyed { last, .. }) => SurveyAnswer::Free { last },
             Ok(_) | Err(_) => SurveyAnswer::Silent,
         };
-        (*node, told)
+        (*node, reply)
     };
-    join_all(nodes.iter().map(one)).await
+    join_all(nodes.iter().map(ask)).await
 }
 
 /// Tells another survivor what this node has; with `promise`, promises to follow.
@@ -105,12 +106,12 @@ pub(crate) async fn survey(shared: &Survival, promise: Option<(NodeId, Formation
         if shared.replica.log.is_durable() && !next.succeeds(shared.replica.links.formation()) {
             return Answer::Refused { reason: "this node has a data folder".to_owned() };
         }
-        if let Err(taker) =
+        if let Err(holder) =
             shared.replica.yield_promise.promise(&shared.replica.links.host, to, next)
         {
-            return Answer::Refused { reason: format!("promised to node {taker}") };
+            return Answer::Refused { reason: format!("promised to node {holder}") };
         }
-        shared.loss.promise_away();
+        shared.loss.mark_promised();
         if let Some(placement) = shared.observers.placement_of(to) {
             shared.promises.give(&shared.replica, (to, placement), next);
         }

@@ -32,17 +32,17 @@ use crate::host::Claim;
 use crate::ids::NodeId;
 
 /// How long the one that went on may take to answer before it is asked again.
-const ANSWER_MAX: Duration = Duration::from_millis(300);
+const CALL_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Goes on without the other voter, unless that one was faster.
 pub(crate) async fn take_over(shared: &Arc<Survival>, other: NodeId) {
     let before = shared.replica.links.formation();
-    let next = before.next(shared.replica.draw());
+    let next = before.next(shared.replica.random_u64());
     tracing::warn!(%before, %next, %other, "the other process on this host does not answer: going on without it");
     match shared.take_over(other, next).await {
         Ok(true) => {
             let origin = format!("node {other}, the only other voter, did not answer");
-            reform::reformed_here(shared, next, origin);
+            reform::finish_reform(shared, next, origin);
         }
         Ok(false) => {
             tracing::info!(%other, "not going on without it");
@@ -58,9 +58,9 @@ pub(crate) async fn follow(shared: &Arc<Survival>, claim: Claim) {
         return;
     };
     let peer = shared.replica.links.peer(claim.by, &placement);
-    let answered =
-        shared.replica.links.call_in(claim.next, &peer, &Call::GivenVote, ANSWER_MAX).await;
-    if !matches!(answered, Ok(Answer::GivenVote { .. })) {
+    let reply =
+        shared.replica.links.call_in(claim.next, &peer, &Call::GivenVote, CALL_TIMEOUT).await;
+    if !matches!(reply, Ok(Answer::GivenVote { .. })) {
         return;
     }
     reform::follow(shared, claim.next).await;

@@ -1,10 +1,10 @@
 //! How many datagrams and entries writes cost, and how soon the followers hear of their leader.
 
-use super::lease::{group, leads, place};
+use super::lease::{address_of, group, leads};
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn writes_in_a_row_tell_the_followers_what_is_committed_without_a_message_of_its_own() {
+async fn consecutive_writes_piggyback_the_commit_index() {
     const WRITES: u64 = 500;
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
@@ -18,10 +18,10 @@ async fn writes_in_a_row_tell_the_followers_what_is_committed_without_a_message_
     // To each of two followers an entry goes, and an answer comes back.
     assert!(sent < WRITES * 6, "{sent} datagrams for {WRITES} writes");
     // The last one has no company.
-    let begun = Instant::now();
+    let started = Instant::now();
     let applied = |node: &TestNode| node.consensus.shared.replica.state.applied_index();
     while nodes.iter().any(|node| applied(node) < applied(leader)) {
-        assert!(begun.elapsed() < Duration::from_millis(15), "{:?}", begun.elapsed());
+        assert!(started.elapsed() < Duration::from_millis(15), "{:?}", started.elapsed());
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
@@ -36,7 +36,7 @@ async fn an_idle_cluster_keeps_its_leader_with_half_of_the_heartbeats() {
     let (vote, mut beats) = (follower.replica.log.vote(), BTreeSet::new());
     for _ in 0..1000 {
         tokio::time::sleep(Duration::from_millis(10)).await;
-        beats.insert(follower.observers.contact.led());
+        beats.insert(follower.observers.contact.last_quorum());
     }
     assert!((95..120).contains(&beats.len()), "{} heartbeats in 10 s", beats.len());
     assert_eq!(follower.replica.log.vote(), vote);
@@ -58,11 +58,11 @@ async fn a_batch_waits_for_more_callers_but_not_for_a_far_majority() {
     };
     let log = &leader.consensus.shared.replica.log;
     let before = log.last_index();
-    let look = async {
+    let count = async {
         tokio::time::sleep(Duration::from_millis(20)).await;
         log.last_index() - before
     };
-    let (entries, ..) = tokio::join!(look, write_at(1), write_at(3), write_at(5), write_at(6));
+    let (entries, ..) = tokio::join!(count, write_at(1), write_at(3), write_at(5), write_at(6));
     assert_eq!(entries, 3, "two go at once, and two together");
 }
 
@@ -77,7 +77,7 @@ async fn writes_in_a_row_go_on_whichever_follower_is_cut_off() {
         for number in 0..20 {
             write(leader, "f", &number.to_string()).await.unwrap();
         }
-        network.isolate(place(follower));
+        network.isolate(address_of(follower));
         write(leader, "f", "alone").await.unwrap();
         network.heal();
         assert_eq!(read(follower, "f").await, bulk("alone"));
@@ -92,7 +92,7 @@ async fn a_follower_answers_its_write_before_the_leader_knows_and_every_read_see
     let writer = nodes.iter().find(|node| !leads(node)).unwrap();
     let slow = Link { delay: Duration::from_millis(10), ..Default::default() };
     for node in &nodes {
-        network.set_link(place(node), place(leader), slow);
+        network.set_link(address_of(node), address_of(leader), slow);
     }
     let applied = |node: &TestNode| node.consensus.shared.replica.state.applied_index();
     for (number, reader) in nodes.iter().enumerate() {

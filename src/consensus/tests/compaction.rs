@@ -33,7 +33,7 @@ async fn the_log_stays_bounded_and_a_late_comer_gets_a_snapshot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_is_bounded_while_it_grows_faster_than_it_is_looked_at() {
+async fn the_log_stays_bounded_when_it_grows_fast_between_checks() {
     const LIMIT: usize = 64 * 1024;
     let snapshot_log_bytes = bytesize::ByteSize(LIMIT as u64);
     let config = Config { snapshot_log_bytes, ..Config::default() };
@@ -53,7 +53,7 @@ async fn the_log_is_bounded_while_it_grows_faster_than_it_is_looked_at() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_missed_a_snapshots_worth_catches_up_and_answers_its_callers() {
     let network = MemoryNetwork::new(1);
-    let (nodes, behind) = two_and_one_apart(&network, 16).await;
+    let (nodes, behind) = with_isolated_follower(&network, 16).await;
     let value = "x".repeat(500);
     for round in 0..200 {
         write(&nodes[0], &format!("f{round}"), &value).await.unwrap();
@@ -64,9 +64,9 @@ async fn a_follower_that_missed_a_snapshots_worth_catches_up_and_answers_its_cal
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_catches_up_though_more_is_written_while_its_snapshot_comes_than_the_log_keeps() {
+async fn a_voter_catches_up_although_the_log_outgrows_its_limit_during_the_snapshot() {
     let network = MemoryNetwork::new(1);
-    let (nodes, behind) = two_and_one_apart(&network, 64).await;
+    let (nodes, behind) = with_isolated_follower(&network, 64).await;
     // Does not get much smaller on the way.
     let mut noise = 1_u64;
     let mut letter = move |_| {
@@ -95,9 +95,9 @@ async fn a_voter_catches_up_though_more_is_written_while_its_snapshot_comes_than
 }
 
 /// The most bytes that a log holds while 25 MiB are written beside a voter that takes a sixth of them. The voter then catches up.
-async fn largest_log_beside_a_slow_voter(state_mib: usize) -> usize {
+async fn peak_log_size_with_slow_voter(state_mib: usize) -> usize {
     let network = MemoryNetwork::new(1);
-    let (nodes, slow) = two_and_one_apart(&network, 64).await;
+    let (nodes, slow) = with_isolated_follower(&network, 64).await;
     network.heal();
     let value = "x".repeat(64 * 1024);
     for field in 0..=state_mib * 16 {
@@ -122,12 +122,12 @@ async fn largest_log_beside_a_slow_voter(state_mib: usize) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_is_slower_than_the_writes_does_not_make_the_log_grow_without_end() {
-    let largest = largest_log_beside_a_slow_voter(0).await;
+    let largest = peak_log_size_with_slow_voter(0).await;
     assert!(largest < 12 << 20, "{largest} bytes");
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_log_may_grow_to_the_size_of_a_large_state_for_a_slow_voter() {
-    let largest = largest_log_beside_a_slow_voter(14).await;
+    let largest = peak_log_size_with_slow_voter(14).await;
     assert!((13 << 20..18 << 20).contains(&largest), "{largest} bytes");
 }

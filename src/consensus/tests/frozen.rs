@@ -18,7 +18,7 @@ struct Machines {
 }
 
 impl Machines {
-    fn three(config: &Config) -> Self {
+    fn with_three_nodes(config: &Config) -> Self {
         let network = MemoryNetwork::stepped(1);
         let runtime = |_| Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtimes: Vec<_> = (0..3).map(runtime).map(Result::unwrap).collect();
@@ -46,7 +46,7 @@ impl Machines {
         F: Future<Output: Send> + Send + 'static,
     {
         let task = self.runtimes[number].spawn(task(Arc::clone(&self.nodes[number])));
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + TEST_TIMEOUT;
         while !task.is_finished() {
             assert!(self.now < deadline, "it takes too long");
             self.now += STEP;
@@ -61,7 +61,7 @@ impl Machines {
 
 /// Gives what a leader reads first after its pause, during which the others have replaced `old` by `new`.
 fn first_read_after_a_pause(leader_lease: bool) -> Reply {
-    let mut machines = Machines::three(&Config { leader_lease, ..Config::default() });
+    let mut machines = Machines::with_three_nodes(&Config { leader_lease, ..Config::default() });
     let leader =
         machines.nodes.iter().position(|node| node.consensus.shared.replica.is_leader()).unwrap();
     machines.run(leader, |node| async move {

@@ -17,7 +17,7 @@ use crate::consensus::replica::raft::{
 };
 use crate::consensus::replica::wire::{Call, SnapshotHeader, Support};
 
-fn lines() -> Vec<(&'static str, Bytes)> {
+fn encoded_messages() -> Vec<(&'static str, Bytes)> {
     let node = NodeId::from_random(4_660);
     let vote = Vote::new_committed(7, node);
     let id = |index| LogId::new(vote.leader_id, index);
@@ -64,11 +64,11 @@ fn lines() -> Vec<(&'static str, Bytes)> {
 }
 
 #[test]
-fn the_golden_messages_hold() {
+fn messages_match_the_golden_bytes() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let path = path.join("src/consensus/tests/golden.txt");
     let mut text = "# Golden bytes of messages between members. See golden.rs.\n".to_owned();
-    for (name, bytes) in lines() {
+    for (name, bytes) in encoded_messages() {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         text.push_str(&format!("{name} {hex}\n"));
     }

@@ -35,11 +35,11 @@ fn request(term: u64, ids: &[(u64, u64)]) -> AppendEntriesRequest<Types> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_of_what_is_in_the_log_takes_nothing_back() {
+async fn a_snapshot_covered_by_the_log_truncates_nothing() {
     let node = node(&MemoryNetwork::new(1), 1).await;
     let shared = &node.consensus.shared;
-    let mut begun = None;
-    let mut intake = Intake::new(&shared.replica, &mut begun);
+    let mut partial_snapshot = None;
+    let mut intake = Intake::new(&shared.replica, &mut partial_snapshot);
     let ids: Vec<(u64, u64)> = (0..=10).map(|index| (3, index)).collect();
     let entries = request(4, &ids);
     let entries = AppendEntriesRequest { prev_log_id: None, leader_commit: None, ..entries };
@@ -47,9 +47,9 @@ async fn a_snapshot_of_what_is_in_the_log_takes_nothing_back() {
     intake.append(entries).await.unwrap();
     until("the entries", || shared.replica.log.last_index() == 10).await;
     let meta = SnapshotMeta { last_log_id: Some(id(3, 5)), ..SnapshotMeta::default() };
-    intake.begin(vote, meta, 0).unwrap();
+    intake.begin_snapshot(vote, meta, 0).unwrap();
     for chunk in shared.replica.state.with(crate::keyspace::Keyspace::snapshot).chunks() {
-        intake.chunk(&chunk).unwrap();
+        intake.add_chunk(&chunk).unwrap();
     }
     intake.install().await.unwrap();
     until("what it holds", || shared.replica.state.applied_index() == 5).await;
@@ -60,13 +60,13 @@ async fn a_snapshot_of_what_is_in_the_log_takes_nothing_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_of_what_is_in_the_log_is_taken_once_the_log_is_durable() {
+async fn a_snapshot_covered_by_the_log_is_accepted_only_if_the_log_is_durable() {
     let (network, disk) = (MemoryNetwork::new(1), SimDisk::new());
     let store = Store::open(Arc::new(disk.clone()), NodeId::from_random(1)).unwrap();
-    let node = node_of(&network, 1, Config::default(), &Place::Nowhere, store).await;
+    let node = node_with_store(&network, 1, Config::default(), &Place::Nowhere, store).await;
     let shared = &node.consensus.shared;
-    let mut begun = None;
-    let mut intake = Intake::new(&shared.replica, &mut begun);
+    let mut partial_snapshot = None;
+    let mut intake = Intake::new(&shared.replica, &mut partial_snapshot);
     let first = request(4, &[(3, 0)]);
     let first = AppendEntriesRequest { prev_log_id: None, leader_commit: None, ..first };
     let vote = first.vote;
@@ -78,9 +78,9 @@ async fn a_snapshot_of_what_is_in_the_log_is_taken_once_the_log_is_durable() {
     intake.append(AppendEntriesRequest { leader_commit: None, ..more }).await.unwrap();
     until("the entries", || shared.replica.log.last_index() == 10).await;
     let meta = SnapshotMeta { last_log_id: Some(id(3, 5)), ..SnapshotMeta::default() };
-    intake.begin(vote, meta, 0).unwrap();
+    intake.begin_snapshot(vote, meta, 0).unwrap();
     for chunk in shared.replica.state.with(crate::keyspace::Keyspace::snapshot).chunks() {
-        intake.chunk(&chunk).unwrap();
+        intake.add_chunk(&chunk).unwrap();
     }
     assert!(intake.install().await.is_err());
 }
@@ -90,8 +90,8 @@ async fn a_snapshot_of_what_is_in_the_log_is_taken_once_the_log_is_durable() {
 struct Truncations(Mutex<Vec<u64>>);
 
 impl Witness for Truncations {
-    fn see(&self, seen: Seen) {
-        if let Seen::Truncated(from) = seen {
+    fn see(&self, event: Seen) {
+        if let Seen::Truncated(from) = event {
             self.0.lock().push(from);
         }
     }
@@ -102,13 +102,13 @@ impl Witness for Truncations {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_others_may_have_committed_stays_until_a_snapshot_has_it() {
+async fn possibly_committed_entries_stay_until_a_snapshot_covers_them() {
     let node = node(&MemoryNetwork::new(1), 1).await;
     let shared = &node.consensus.shared;
     let witness = Arc::new(Truncations::default());
-    shared.replica.log.stand().call(Arc::clone(&witness) as Arc<dyn Witness>);
-    let mut begun = None;
-    let mut intake = Intake::new(&shared.replica, &mut begun);
+    shared.replica.log.witness().attach(Arc::clone(&witness) as Arc<dyn Witness>);
+    let mut partial_snapshot = None;
+    let mut intake = Intake::new(&shared.replica, &mut partial_snapshot);
     // The last three are of a leader that no node followed any more; it could not know what is
     // committed.
     let ids: Vec<(u64, u64)> = (0..8).map(|index| (3, index)).collect();
@@ -120,9 +120,9 @@ async fn what_others_may_have_committed_stays_until_a_snapshot_has_it() {
     intake.close().await;
     let vote = Vote { leader_id: leader(5), committed: true };
     let meta = SnapshotMeta { last_log_id: Some(id(5, 9)), ..SnapshotMeta::default() };
-    intake.begin(vote, meta, 0).unwrap();
+    intake.begin_snapshot(vote, meta, 0).unwrap();
     for chunk in shared.replica.state.with(crate::keyspace::Keyspace::snapshot).chunks() {
-        intake.chunk(&chunk).unwrap();
+        intake.add_chunk(&chunk).unwrap();
     }
     intake.install().await.unwrap();
     until("what it holds", || shared.replica.state.applied_index() == 9).await;

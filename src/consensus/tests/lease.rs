@@ -20,51 +20,52 @@ pub(super) fn leads(node: &&TestNode) -> bool {
     node.consensus.status().role == Role::Leader
 }
 
-pub(super) fn place(node: &TestNode) -> SocketAddr {
+pub(super) fn address_of(node: &TestNode) -> SocketAddr {
     node.candidate.placement.address
 }
 
 /// Has the leader ask its voters, if it has no lease.
-async fn take(leader: &TestNode) {
+async fn acquire_lease(leader: &TestNode) {
     leader.consensus.confirm_read().await.unwrap();
     assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_asks_nobody_while_its_lease_holds() {
+async fn a_leader_confirms_reads_locally_while_its_lease_holds() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
     let leader = nodes.iter().find(leads).unwrap();
-    take(leader).await;
+    acquire_lease(leader).await;
     let sent = network.trace().sent;
     for _ in 0..1_000 {
         leader.consensus.confirm_read().await.unwrap();
     }
     assert!(network.trace().sent - sent < 20, "{} datagrams", network.trace().sent - sent);
     // Reads that go on have it renewed before it is over.
-    let begun = Instant::now();
-    while begun.elapsed() < Duration::from_secs(1) {
+    let started = Instant::now();
+    while started.elapsed() < Duration::from_secs(1) {
         assert!(
             leader.consensus.shared.requests.confirm_by_lease().await.is_some(),
             "{:?}",
-            begun.elapsed()
+            started.elapsed()
         );
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_lease_of_a_leader_that_is_cut_off_is_over_before_another_leads() {
+async fn the_lease_of_an_isolated_leader_expires_before_another_is_elected() {
     for seed in crate::tier::seeds(10) {
         let network = MemoryNetwork::new(seed);
         let nodes = group(&network).await;
         let old = nodes.iter().find(leads).unwrap();
-        take(old).await;
-        network.isolate(place(old));
-        let others: Vec<_> = nodes.iter().filter(|node| place(node) != place(old)).collect();
-        let cut = Instant::now();
+        acquire_lease(old).await;
+        network.isolate(address_of(old));
+        let others: Vec<_> =
+            nodes.iter().filter(|node| address_of(node) != address_of(old)).collect();
+        let isolated_at = Instant::now();
         while !others.iter().any(leads) {
-            assert!(cut.elapsed() < PATIENCE);
+            assert!(isolated_at.elapsed() < TEST_TIMEOUT);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert!(old.consensus.shared.requests.confirm_by_lease().await.is_none());
@@ -72,20 +73,20 @@ async fn the_lease_of_a_leader_that_is_cut_off_is_over_before_another_leads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_hands_over_has_no_lease_again() {
+async fn a_leader_gets_no_new_lease_after_starting_a_transfer() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
     let leader = nodes.iter().find(leads).unwrap();
-    take(leader).await;
-    let other = nodes.iter().find(|node| place(node) != place(leader)).unwrap();
+    acquire_lease(leader).await;
+    let other = nodes.iter().find(|node| address_of(node) != address_of(leader)).unwrap();
     // The other never hears of it.
-    network.cut(place(leader), place(other));
+    network.cut(address_of(leader), address_of(other));
     assert!(leader.consensus.shared.replica.transfer_to(other.candidate.node).await);
     assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_none());
-    let (begun, mut confirmed) = (Instant::now(), false);
-    while leads(&leader) && begun.elapsed() < Duration::from_secs(1) {
+    let (started, mut confirmed) = (Instant::now(), false);
+    while leads(&leader) && started.elapsed() < Duration::from_secs(1) {
         // The voters confirm its reads, which would give it another one.
-        confirmed |= leader.consensus.shared.requests.index_of_majority().await.is_some();
+        confirmed |= leader.consensus.shared.requests.index_by_majority().await.is_some();
         assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_none());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -93,16 +94,16 @@ async fn a_leader_that_hands_over_has_no_lease_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_an_election_in_the_next_term_goes_by_the_word_of_a_leader() {
+async fn a_leadership_transfer_overrides_the_lease_only_in_the_next_term() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
     let leader = nodes.iter().find(leads).unwrap();
-    take(leader).await;
-    let voter = nodes.iter().find(|node| place(node) != place(leader)).unwrap();
+    acquire_lease(leader).await;
+    let voter = nodes.iter().find(|node| address_of(node) != address_of(leader)).unwrap();
     let shared = &voter.consensus.shared;
-    let own = shared.replica.log.vote().unwrap();
+    let current = shared.replica.log.vote().unwrap();
     let last = shared.replica.last_log_id().await;
-    let ask = async |term: u64| {
+    let request_vote = async |term: u64| {
         // Of the leaders of one term the one with the greatest id counts.
         let vote = openraft::vote::RaftVote::from_leader_id(
             openraft::impls::leader_id_adv::LeaderId {
@@ -120,12 +121,15 @@ async fn only_an_election_in_the_next_term_goes_by_the_word_of_a_leader() {
             .peer(voter.candidate.node, &voter.candidate.placement);
         let call = Call::Vote(request);
         let answer =
-            leader.consensus.shared.replica.links.call(&peer, &call, PATIENCE).await.unwrap();
+            leader.consensus.shared.replica.links.call(&peer, &call, TEST_TIMEOUT).await.unwrap();
         let Answer::Vote(response) = answer else { panic!("{answer:?}") };
         response.vote_granted
     };
-    assert!(!ask(own.leader_id.term).await, "the leader of this term has called for nothing");
-    assert!(ask(own.leader_id.term + 1).await);
+    assert!(
+        !request_vote(current.leader_id.term).await,
+        "the leader of this term has called for nothing"
+    );
+    assert!(request_vote(current.leader_id.term + 1).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -136,7 +140,7 @@ async fn a_follower_answers_no_read_without_its_leader() {
     for _ in 0..10 {
         read(follower, "f").await;
     }
-    network.isolate(place(follower));
+    network.isolate(address_of(follower));
     let deadline = Instant::now() + Duration::from_millis(100);
     assert_eq!(follower.consensus.confirm_read_by(deadline).await, Err(Error::TryAgain));
 }

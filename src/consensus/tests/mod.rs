@@ -33,7 +33,7 @@ use crate::command::{Action, Command, HashCommand, Operation, Reply, Request};
 use crate::host::Place;
 use crate::transport::{Credentials, Identity, Link, MemoryNetwork, Secret, Socket};
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct TestNode {
     pub(super) consensus: Consensus,
@@ -60,10 +60,10 @@ pub(super) async fn node_on(
     locks: &Place,
 ) -> TestNode {
     let store = Store::in_memory(NodeId::from_random(u64::from(number)));
-    node_of(network, number, config, locks, store).await
+    node_with_store(network, number, config, locks, store).await
 }
 
-pub(super) async fn node_of(
+pub(super) async fn node_with_store(
     network: &MemoryNetwork,
     number: u8,
     config: Config,
@@ -82,8 +82,8 @@ pub(super) async fn start(
     store: Store,
     (voting, host): (Voting, &str),
 ) -> TestNode {
-    let own = Own::of(&Timing::default(), &voting, Limits::default(), 16 << 20);
-    start_as(network, number, config, locks, store, (own, host)).await
+    let local = LocalSettings::from_parts(&Timing::default(), &voting, Limits::default(), 16 << 20);
+    start_as(network, number, config, locks, store, (local, host)).await
 }
 
 async fn start_as(
@@ -92,7 +92,7 @@ async fn start_as(
     config: Config,
     locks: &Place,
     store: Store,
-    (own, host): (Own, &str),
+    (local, host): (LocalSettings, &str),
 ) -> TestNode {
     let (id, is_durable) = (store.node(), store.is_durable());
     let name = format!("node-{number}");
@@ -122,7 +122,7 @@ async fn start_as(
         host: locks.hold(id, is_durable).unwrap(),
         witness: None,
     };
-    let consensus = Consensus::start_with(parts, own).await.unwrap();
+    let consensus = Consensus::start_with(parts, local).await.unwrap();
     let serving = consensus.clone();
     tokio::spawn(async move {
         while let Some(inbound) = incoming.accept().await {
@@ -136,14 +136,14 @@ async fn start_as(
 
 /// Waits until `ready` holds.
 pub(super) async fn until(what: &str, ready: impl FnMut() -> bool) {
-    look_until(Duration::from_millis(10), what, ready).await;
+    poll_until(Duration::from_millis(10), what, ready).await;
 }
 
-async fn look_until(every: Duration, what: &str, mut ready: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+async fn poll_until(interval: Duration, what: &str, mut ready: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while !ready() {
         assert!(Instant::now() < deadline, "waited in vain for {what}");
-        tokio::time::sleep(every).await;
+        tokio::time::sleep(interval).await;
     }
 }
 
@@ -174,11 +174,11 @@ pub(super) fn hget(field: &str) -> Request {
 }
 
 pub(super) async fn write(node: &TestNode, field: &str, value: &str) -> Result<Vec<Reply>, Error> {
-    timeout(PATIENCE, node.consensus.submit(vec![hset(field, value)])).await.unwrap()
+    timeout(TEST_TIMEOUT, node.consensus.submit(vec![hset(field, value)])).await.unwrap()
 }
 
 pub(super) async fn read(node: &TestNode, field: &str) -> Reply {
-    let at = timeout(PATIENCE, node.consensus.confirm_read()).await.unwrap().unwrap();
+    let at = timeout(TEST_TIMEOUT, node.consensus.confirm_read()).await.unwrap().unwrap();
     node.consensus.read(at, &[hget(field)]).remove(0)
 }
 
@@ -196,7 +196,7 @@ async fn one_node_forms_a_cluster_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn attempts_that_come_to_nothing_leave_nothing_that_hinders_the_next() {
+async fn failed_bootstrap_attempts_do_not_leak_streams() {
     let network = MemoryNetwork::new(1);
     let nodes = [node(&network, 1).await, node(&network, 2).await];
     let [first, second] = &nodes;
@@ -206,13 +206,17 @@ async fn attempts_that_come_to_nothing_leave_nothing_that_hinders_the_next() {
     let stranger = NodeId::from_random(77);
     // More often than streams may be open on one link.
     for _ in 0..80 {
-        let promised = shared.first_promise.promise(&shared.replica, stranger, elsewhere);
+        let promised = shared.bootstrap_promise.promise(&shared.replica, stranger, elsewhere);
         assert!(matches!(promised, Answer::Done));
-        let began = Instant::now();
+        let started = Instant::now();
         first.consensus.step_towards_cluster(&others, expect).await;
-        assert!(began.elapsed() < Duration::from_secs(1), "an attempt took {:?}", began.elapsed());
+        assert!(
+            started.elapsed() < Duration::from_secs(1),
+            "an attempt took {:?}",
+            started.elapsed()
+        );
     }
-    shared.first_promise.withdraw(&shared.replica, elsewhere);
+    shared.bootstrap_promise.withdraw(&shared.replica, elsewhere);
     form(&nodes).await;
 }
 
@@ -250,7 +254,7 @@ async fn writes_survive_the_death_of_the_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_comer_joins_with_the_state_there_is() {
+async fn a_late_joiner_receives_the_existing_state() {
     let network = MemoryNetwork::new(1);
     let first = node(&network, 1).await;
     first.consensus.form_alone().await.unwrap();
@@ -271,17 +275,20 @@ async fn a_leaver_hands_over_and_is_gone_from_the_group() {
     let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
     form(&nodes).await;
     let leader = nodes[0].consensus.status().leader.unwrap();
-    let (gone, left): (Vec<_>, Vec<_>) =
+    let (leaving, remaining): (Vec<_>, Vec<_>) =
         nodes.iter().partition(|node| node.candidate.node == leader);
-    gone[0].consensus.leave().await;
-    gone[0].consensus.stop().await;
-    gone[0].transport.close("leaving").await;
-    assert_eq!(write(left[0], "f", "v").await, Ok(vec![Reply::Integer(1)]));
-    until("two voters", || left[0].consensus.status().voters.len() == 2).await;
+    leaving[0].consensus.leave().await;
+    leaving[0].consensus.stop().await;
+    leaving[0].transport.close("leaving").await;
+    assert_eq!(write(remaining[0], "f", "v").await, Ok(vec![Reply::Integer(1)]));
+    until("two voters", || remaining[0].consensus.status().voters.len() == 2).await;
 }
 
 /// A cluster of three whose logs keep about `log_kib`, one of whose followers is cut off.
-async fn two_and_one_apart(network: &MemoryNetwork, log_kib: u64) -> (Vec<TestNode>, TestNode) {
+async fn with_isolated_follower(
+    network: &MemoryNetwork,
+    log_kib: u64,
+) -> (Vec<TestNode>, TestNode) {
     let snapshot_log_bytes = bytesize::ByteSize::kib(log_kib);
     let config = Config { snapshot_log_bytes, ..Config::default() };
     let mut nodes = Vec::new();
@@ -298,31 +305,31 @@ async fn two_and_one_apart(network: &MemoryNetwork, log_kib: u64) -> (Vec<TestNo
 
 /// The session opened, and ended, between what was applied last and the snapshot that came next; then the node led.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_was_told_of_a_session_that_is_over_opens_another() {
+async fn a_leader_replaces_an_announced_session_that_has_expired() {
     let network = MemoryNetwork::new(1);
     let node = node(&network, 1).await;
     node.consensus.form_alone().await.unwrap();
     until("a session", || node.consensus.session().is_some()).await;
     let shared = &node.consensus.shared;
-    let over = shared.replica.state.pending.session().unwrap();
+    let expired = shared.replica.state.pending.session().unwrap();
     shared.replica.state.pending.begin_session(7);
-    let ended = shared.requests.propose(Action::Expire { session: over });
+    let ended = shared.requests.propose(Action::Expire { session: expired });
     assert!(matches!(ended.await, Answer::Done));
-    shared.replica.state.pending.announce_session(7, over);
-    until("another session", || node.consensus.session().is_some_and(|own| own != over)).await;
+    shared.replica.state.pending.announce_session(7, expired);
+    until("another session", || node.consensus.session().is_some_and(|id| id != expired)).await;
     assert_eq!(write(&node, "f", "v").await, Ok(vec![Reply::Integer(1)]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_disowns_no_session_that_it_has_yet_to_apply() {
+async fn a_leader_does_not_reject_a_session_that_it_has_yet_to_apply() {
     let network = MemoryNetwork::new(1);
     let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
     form(&nodes).await;
-    nodes.iter().for_each(|node| node.consensus.shared.voters.memory.rest());
+    nodes.iter().for_each(|node| node.consensus.shared.voters.tracker.pause());
     let (old, mut others): (Vec<_>, Vec<_>) =
         nodes.iter().partition(|node| node.consensus.status().role == Role::Leader);
     let (old, next, third) = (old[0], others.remove(0), others.remove(0));
-    let (at, closely) =
+    let (at, interval) =
         (|node: &TestNode| node.candidate.placement.address, Duration::from_millis(1));
     third.consensus.shared.replica.raft().runtime_config().elect(false);
     // The entry arrives; that it is committed is not told.
@@ -332,7 +339,7 @@ async fn a_leader_disowns_no_session_that_it_has_yet_to_apply() {
     let proposing = old.consensus.shared.clone();
     let session = SessionId(proposing.replica.log.last_index() + 1);
     tokio::spawn(async move { proposing.requests.open_session(9, id, placement).await });
-    look_until(closely, "its entry", || {
+    poll_until(interval, "its entry", || {
         next.consensus.shared.replica.log.last_index() >= session.0
     })
     .await;
@@ -340,7 +347,7 @@ async fn a_leader_disowns_no_session_that_it_has_yet_to_apply() {
     // Nor does the next leader commit anything in the moment in which it is elected.
     let slow = Link { delay: Duration::from_millis(50), ..Link::default() };
     network.set_link(at(third), at(next), slow);
-    look_until(closely, "its election", || next.consensus.shared.replica.is_leader()).await;
+    poll_until(interval, "its election", || next.consensus.shared.replica.is_leader()).await;
     network.isolate(at(third));
     let next = &next.consensus.shared;
     let is_applied =
@@ -352,16 +359,16 @@ async fn a_leader_disowns_no_session_that_it_has_yet_to_apply() {
     }
     network.heal();
     network.isolate(at(old));
-    look_until(closely, "the state", is_applied).await;
+    poll_until(interval, "the state", is_applied).await;
     assert!(matches!(renew(), Answer::Done));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_speaks_while_another_is_ended_stays() {
+async fn a_session_renewed_while_another_expires_stays_open() {
     let network = MemoryNetwork::new(1);
     let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
     form(&nodes).await;
-    nodes.iter().for_each(|node| node.consensus.shared.voters.memory.rest());
+    nodes.iter().for_each(|node| node.consensus.shared.voters.tracker.pause());
     let leader = nodes.iter().find(|node| node.consensus.status().role == Role::Leader).unwrap();
     let shared = &leader.consensus.shared;
     let mut guests = Vec::new();
@@ -373,26 +380,26 @@ async fn a_session_that_speaks_while_another_is_ended_stays() {
     }
     // From now on both are silent; and it takes a while to end one.
     until("them", || {
-        guests.iter().all(|guest| shared.requests.session_clocks.heard(*guest).is_some())
+        guests.iter().all(|guest| shared.requests.session_clocks.idle_time(*guest).is_some())
     })
     .await;
-    guests.iter().for_each(|guest| shared.requests.session_clocks.hear(*guest));
+    guests.iter().for_each(|guest| shared.requests.session_clocks.touch(*guest));
     let slow = Link { delay: Duration::from_millis(20), ..Link::default() };
     let at = |node: &TestNode| node.candidate.placement.address;
     nodes.iter().for_each(|node| network.set_link(at(leader), at(node), slow));
-    let closely = Duration::from_millis(1);
+    let interval = Duration::from_millis(1);
     let is_silent = || {
-        shared.requests.session_clocks.heard(guests[0])
+        shared.requests.session_clocks.idle_time(guests[0])
             > Some(shared.replica.timing().session_timeout)
     };
-    look_until(closely, "their time", is_silent).await;
-    let begun = shared.replica.log.last_index();
-    look_until(closely, "the end of one", || shared.replica.log.last_index() > begun).await;
+    poll_until(interval, "their time", is_silent).await;
+    let before = shared.replica.log.last_index();
+    poll_until(interval, "the end of one", || shared.replica.log.last_index() > before).await;
     let is_open =
         |guest| shared.replica.state.with(|keyspace| keyspace.sessions().contains_key(&guest));
     assert!(is_open(guests[0]) && is_open(guests[1]));
     for _ in 0..100 {
-        shared.requests.session_clocks.hear(guests[1]);
+        shared.requests.session_clocks.touch(guests[1]);
         tokio::time::sleep(Duration::from_millis(10)).await;
         assert!(is_open(guests[1]));
     }
@@ -403,7 +410,7 @@ async fn a_session_that_speaks_while_another_is_ended_stays() {
 async fn megabytes_of_state_cross_a_slow_and_lossy_link_and_replication_goes_on() {
     const ROUNDS: usize = 12;
     let network = MemoryNetwork::new(1);
-    let (nodes, behind) = two_and_one_apart(&network, 64).await;
+    let (nodes, behind) = with_isolated_follower(&network, 64).await;
     let away = behind.candidate.placement.address;
     let value = "x".repeat(512 * 1024);
     for round in 0..ROUNDS {
@@ -448,7 +455,7 @@ async fn write_for(node: &TestNode, time: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bridge_and_a_follower_that_comes_back_leave_leader_and_term_alone() {
+async fn a_partial_partition_or_a_returning_follower_causes_no_election() {
     let network = MemoryNetwork::new(1);
     let mut nodes = Vec::new();
     for number in 1..=5 {
@@ -482,6 +489,6 @@ async fn the_end_of_a_task_is_noticed() {
     let network = MemoryNetwork::new(1);
     let node = node(&network, 1).await;
     node.consensus.tasks.lock().abort_all();
-    let failed = timeout(PATIENCE, node.consensus.failed()).await.unwrap();
+    let failed = timeout(TEST_TIMEOUT, node.consensus.failed()).await.unwrap();
     assert!(matches!(failed, Error::Fatal(_)), "{failed:?}");
 }

@@ -10,7 +10,7 @@ use crate::host::{Evidence, MemoryHost};
 use crate::keyspace::Keyspace;
 use crate::storage::{SimDisk, Survival as PowerCut};
 
-async fn durable(
+async fn durable_node(
     network: &MemoryNetwork,
     number: u8,
     host: &MemoryHost,
@@ -18,16 +18,16 @@ async fn durable(
 ) -> TestNode {
     let store =
         Store::open(Arc::new(disk.clone()), NodeId::from_random(u64::from(number))).unwrap();
-    node_of(network, number, Config::default(), &Place::Memory(host.clone()), store).await
+    node_with_store(network, number, Config::default(), &Place::Memory(host.clone()), store).await
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_moved_node_keeps_its_session_and_its_old_lock_proves_nothing() {
     let (network, host, disk) = (MemoryNetwork::new(1), MemoryHost::default(), SimDisk::new());
     let mut nodes = vec![
-        durable(&network, 1, &host, &SimDisk::new()).await,
-        durable(&network, 2, &MemoryHost::default(), &SimDisk::new()).await,
-        durable(&network, 3, &host, &disk).await,
+        durable_node(&network, 1, &host, &SimDisk::new()).await,
+        durable_node(&network, 2, &MemoryHost::default(), &SimDisk::new()).await,
+        durable_node(&network, 3, &host, &disk).await,
     ];
     form(&nodes).await;
     let killed = nodes.remove(2);
@@ -38,9 +38,9 @@ async fn a_moved_node_keeps_its_session_and_its_old_lock_proves_nothing() {
     let disk = disk.power_cut(PowerCut::Everything);
     host.kill(id);
     let mut dead = neighbour.dead();
-    drop(timeout(PATIENCE, dead.wait_for(|dead| dead.contains(&id))).await.unwrap().unwrap());
+    drop(timeout(TEST_TIMEOUT, dead.wait_for(|dead| dead.contains(&id))).await.unwrap().unwrap());
     until("the end of its session", || neighbour.status().sessions == 2).await;
-    let moved = durable(&network, 4, &MemoryHost::default(), &disk).await;
+    let moved = durable_node(&network, 4, &MemoryHost::default(), &disk).await;
     for node in &nodes {
         node.consensus.set_addresses([(id, address(4))].into());
     }
@@ -50,7 +50,7 @@ async fn a_moved_node_keeps_its_session_and_its_old_lock_proves_nothing() {
         .await;
     // A neighbour of release 0.2.0 reports it dead all the same.
     for node in nodes.iter().filter(|it| it.consensus.with_state(Keyspace::level) < Level::V0_3) {
-        deaths::take(&node.consensus.shared, session, true).await;
+        deaths::handle_report(&node.consensus.shared, session, true).await;
     }
     write(&moved, "f", "w").await.unwrap();
     assert_eq!(moved.consensus.session(), Some(session));
@@ -63,19 +63,20 @@ async fn led_by_a_neighbour(
     disk: &SimDisk,
 ) -> [TestNode; 3] {
     let nodes = [
-        durable(network, 1, host, &SimDisk::new()).await,
-        durable(network, 2, &MemoryHost::default(), &SimDisk::new()).await,
-        durable(network, 3, host, disk).await,
+        durable_node(network, 1, host, &SimDisk::new()).await,
+        durable_node(network, 2, &MemoryHost::default(), &SimDisk::new()).await,
+        durable_node(network, 3, host, disk).await,
     ];
     form(&nodes).await;
     until("all sessions", || nodes.iter().all(|it| it.consensus.status().sessions == 3)).await;
-    for heir in [&nodes[1], &nodes[2]] {
+    for successor in [&nodes[1], &nodes[2]] {
         let leader = nodes.iter().find(|node| node.consensus.shared.replica.is_leader()).unwrap();
         let raft = leader.consensus.shared.replica.raft();
-        raft.trigger().transfer_leader(heir.candidate.node).await.unwrap();
-        let follows = |node: &TestNode| node.consensus.status().leader == Some(heir.candidate.node);
+        raft.trigger().transfer_leader(successor.candidate.node).await.unwrap();
+        let follows =
+            |node: &TestNode| node.consensus.status().leader == Some(successor.candidate.node);
         until("another leader", || nodes.iter().all(follows)).await;
-        write(heir, "f", "v").await.unwrap();
+        write(successor, "f", "v").await.unwrap();
     }
     nodes
 }
@@ -109,13 +110,13 @@ async fn an_old_lock_forces_no_election_against_a_leader_that_has_moved() {
     let slow = Link { delay: Duration::from_millis(40), ..Link::default() };
     network.set_link(address(4), address(1), slow);
     network.set_link(address(1), address(4), slow);
-    let moved = durable(&network, 4, &MemoryHost::default(), &disk).await;
+    let moved = durable_node(&network, 4, &MemoryHost::default(), &disk).await;
     let is_elected = || {
         // As if its lock file could not be removed.
         drop(Place::Memory(host.clone()).hold(id, true).unwrap());
         moved.consensus.shared.replica.is_leader()
     };
-    look_until(Duration::from_millis(1), "the moved node to lead", is_elected).await;
+    poll_until(Duration::from_millis(1), "the moved node to lead", is_elected).await;
     let term = moved.consensus.status().term;
     until("a session", || moved.consensus.session().is_some()).await;
     write(&moved, "f", "w").await.unwrap();

@@ -26,61 +26,61 @@ fn shared(node: &TestNode) -> &Survival {
 }
 
 /// The node that leads, and the others.
-fn ranked(nodes: &[TestNode]) -> (&TestNode, Vec<&TestNode>) {
+fn leader_and_followers(nodes: &[TestNode]) -> (&TestNode, Vec<&TestNode>) {
     let leads = |node: &&TestNode| node.consensus.status().role == Role::Leader;
     let (leaders, others): (Vec<_>, Vec<_>) = nodes.iter().partition(leads);
     (leaders[0], others)
 }
 
-async fn index(leader: &TestNode, asker: &TestNode, vote: Option<Vote>) -> Option<u64> {
-    shared(leader).requests.index_between_two(shared(asker).replica.node, vote).await
+async fn index(leader: &TestNode, reader: &TestNode, vote: Option<Vote>) -> Option<u64> {
+    shared(leader).requests.index_by_pair(shared(reader).replica.node, vote).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_of_three_and_its_leader_know_without_the_third() {
+async fn the_leader_and_one_voter_of_three_confirm_a_read() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network, 3).await;
-    let (leader, others) = ranked(&nodes);
+    let (leader, others) = leader_and_followers(&nodes);
     write(others[0], "f", "1").await.unwrap();
-    let asker = others[1];
-    let vote = shared(asker).requests.given_vote();
-    let found = index(leader, asker, vote).await.unwrap();
-    assert!(found >= shared(others[0]).replica.state.applied_index());
-    assert_eq!(read(asker, "f").await, bulk("1"));
-    assert_eq!(index(leader, asker, None).await, None, "it has no vote, or does not say");
-    let stranger = NodeId::from_random(9);
-    assert_eq!(shared(leader).requests.index_between_two(stranger, vote).await, None);
-    assert_eq!(index(asker, leader, vote).await, None, "the one that is asked does not lead");
+    let reader = others[1];
+    let vote = shared(reader).requests.given_vote();
+    let confirmed_index = index(leader, reader, vote).await.unwrap();
+    assert!(confirmed_index >= shared(others[0]).replica.state.applied_index());
+    assert_eq!(read(reader, "f").await, bulk("1"));
+    assert_eq!(index(leader, reader, None).await, None, "it has no vote, or does not say");
+    let non_member = NodeId::from_random(9);
+    assert_eq!(shared(leader).requests.index_by_pair(non_member, vote).await, None);
+    assert_eq!(index(reader, leader, vote).await, None, "the one that is asked does not lead");
     let later = Vote::new_committed(vote.unwrap().leader_id.term + 1, shared(leader).replica.node);
-    assert_eq!(index(leader, asker, Some(later)).await, None, "it leads in another term");
+    assert_eq!(index(leader, reader, Some(later)).await, None, "it leads in another term");
 }
 
 #[tokio::test(start_paused = true)]
 async fn two_of_five_are_no_majority() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network, 5).await;
-    let (leader, others) = ranked(&nodes);
+    let (leader, others) = leader_and_followers(&nodes);
     write(leader, "f", "1").await.unwrap();
-    for asker in others {
-        assert_eq!(index(leader, asker, shared(asker).requests.given_vote()).await, None);
-        assert_eq!(read(asker, "f").await, bulk("1"));
+    for reader in others {
+        assert_eq!(index(leader, reader, shared(reader).requests.given_vote()).await, None);
+        assert_eq!(read(reader, "f").await, bulk("1"));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_others_have_replaced_gives_no_index_to_them() {
+async fn a_deposed_leader_returns_no_read_index() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network, 3).await;
-    let (old, others) = ranked(&nodes);
+    let (old, others) = leader_and_followers(&nodes);
     let before = shared(others[0]).requests.given_vote();
     network.isolate(old.candidate.placement.address);
     let leads = |node: &&TestNode| node.consensus.status().role == Role::Leader;
     until("another leader", || others.iter().any(leads)).await;
     write(others[0], "f", "new").await.unwrap();
-    for asker in &others {
-        let vote = shared(asker).requests.given_vote();
+    for reader in &others {
+        let vote = shared(reader).requests.given_vote();
         assert_ne!(vote, before);
-        assert_eq!(index(old, asker, vote).await, None);
+        assert_eq!(index(old, reader, vote).await, None);
     }
 }
 
@@ -88,35 +88,35 @@ async fn a_leader_that_others_have_replaced_gives_no_index_to_them() {
 async fn acknowledgements_from_before_an_election_confirm_no_read() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network, 3).await;
-    let (old, others) = ranked(&nodes);
+    let (old, others) = leader_and_followers(&nodes);
     // The first entry that a leader writes by itself.
     let knows_time = |node: &TestNode| shared(node).replica.state.with(Keyspace::offset).is_some();
     until("Unix time", || nodes.iter().all(knows_time)).await;
-    let place = |node: &TestNode| node.candidate.placement.address;
-    let began = Instant::now();
+    let address_of = |node: &TestNode| node.candidate.placement.address;
+    let started = Instant::now();
     for (other, millis) in others.iter().zip([1200, 1210]) {
         let late = Link { delay: Duration::from_millis(millis), ..Link::default() };
-        network.set_link(place(other), place(old), late);
+        network.set_link(address_of(other), address_of(old), late);
     }
-    let writing = tokio::spawn({
+    let write_task = tokio::spawn({
         let consensus = old.consensus.clone();
         async move { consensus.submit(vec![hset("f", "old")]).await }
     });
-    let has = |node: &TestNode| shared(node).replica.log.last_index();
-    let before = has(others[0]);
-    until("the entry", || others.iter().all(|other| has(other) > before)).await;
-    others.iter().for_each(|other| network.cut(place(old), place(other)));
+    let last_index = |node: &TestNode| shared(node).replica.log.last_index();
+    let before = last_index(others[0]);
+    until("the entry", || others.iter().all(|other| last_index(other) > before)).await;
+    others.iter().for_each(|other| network.cut(address_of(old), address_of(other)));
     let leads = |node: &&TestNode| node.consensus.status().role == Role::Leader;
     until("another leader", || others.iter().any(leads)).await;
     write(others[0], "f", "new").await.unwrap();
     assert!(
-        began.elapsed() < Duration::from_millis(1100),
+        started.elapsed() < Duration::from_millis(1100),
         "it took too long: {:?}",
-        began.elapsed()
+        started.elapsed()
     );
     // The old leader sends an empty append for the first one, and the second one comes upon that.
-    tokio::time::sleep_until(began + Duration::from_millis(1100)).await;
-    let reading = tokio::spawn({
+    tokio::time::sleep_until(started + Duration::from_millis(1100)).await;
+    let read_task = tokio::spawn({
         let consensus = old.consensus.clone();
         async move { consensus.confirm_read().await.map(|at| consensus.read(at, &[hget("f")])) }
     });
@@ -124,33 +124,33 @@ async fn acknowledgements_from_before_an_election_confirm_no_read() {
     tokio::time::sleep(Duration::from_millis(200)).await;
     network.reset_links();
     network.heal();
-    assert_eq!(reading.await.unwrap().unwrap(), vec![bulk("new")]);
-    writing.await.unwrap().unwrap();
+    assert_eq!(read_task.await.unwrap().unwrap(), vec![bulk("new")]);
+    write_task.await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_majority_of_the_others_is_enough_and_less_is_not() {
+async fn a_read_index_needs_a_majority_of_voters() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network, 5).await;
-    let (leader, others) = ranked(&nodes);
+    let (leader, others) = leader_and_followers(&nodes);
     write(leader, "f", "1").await.unwrap();
     let applied = shared(leader).replica.state.applied_index();
     for (cut_off, other) in others.iter().enumerate() {
-        let index = shared(leader).requests.index_of_majority().await;
+        let index = shared(leader).requests.index_by_majority().await;
         // The leader may have added an entry of its own.
-        let is_right = index
+        let in_range = index
             .map(|index| (applied..=shared(leader).replica.state.applied_index()).contains(&index));
-        assert_eq!(is_right, (cut_off <= 2).then_some(true), "{cut_off} cut off");
+        assert_eq!(in_range, (cut_off <= 2).then_some(true), "{cut_off} cut off");
         network.isolate(other.candidate.placement.address);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_promised_to_follow_another_formation_confirms_nothing() {
+async fn a_voter_promised_to_another_formation_confirms_no_read() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network, 3).await;
-    let (leader, others) = ranked(&nodes);
-    assert!(shared(leader).requests.index_of_majority().await.is_some());
+    let (leader, others) = leader_and_followers(&nodes);
+    assert!(shared(leader).requests.index_by_majority().await.is_some());
     let next = shared(leader).replica.links.formation().next(7);
     for other in others {
         shared(other)
@@ -160,19 +160,19 @@ async fn who_has_promised_to_follow_another_formation_confirms_nothing() {
             .unwrap();
         assert_eq!(shared(other).requests.given_vote(), None);
     }
-    assert_eq!(shared(leader).requests.index_of_majority().await, None);
+    assert_eq!(shared(leader).requests.index_by_majority().await, None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn however_many_ask_at_once_they_share_few_rounds() {
+async fn concurrent_read_index_requests_share_rounds() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network, 3).await;
-    let (leader, _) = ranked(&nodes);
+    let (leader, _) = leader_and_followers(&nodes);
     let sent = network.trace().sent;
-    let stranger = NodeId::from_random(9);
-    let ask = || read_index::answer(&shared(leader).requests, stranger, None);
-    for given in futures_util::future::join_all((0..1_000).map(|_| ask())).await {
-        assert!(matches!(given, Answer::ReadIndex { .. }), "{given:?}");
+    let non_member = NodeId::from_random(9);
+    let request_index = || read_index::answer(&shared(leader).requests, non_member, None);
+    for reply in futures_util::future::join_all((0..1_000).map(|_| request_index())).await {
+        assert!(matches!(reply, Answer::ReadIndex { .. }), "{reply:?}");
     }
     let sent = network.trace().sent - sent;
     assert!(sent < 100, "{sent} datagrams for a thousand questions");

@@ -65,7 +65,7 @@ pub(super) async fn gossip_until(what: &str, nodes: &[&TestNode], mut ready: imp
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_processes_on_a_host_the_survivor_goes_on_with_every_write() {
+async fn the_survivor_of_two_processes_on_a_host_keeps_every_write() {
     for victim in 0..2 {
         let world = World::new();
         let nodes = world.nodes(2).await;
@@ -74,9 +74,9 @@ async fn of_two_processes_on_a_host_the_survivor_goes_on_with_every_write() {
             write(&nodes[round % 2], &format!("f{round}"), "v").await.unwrap();
         }
         world.kill(dead);
-        let killed = Instant::now();
+        let killed_at = Instant::now();
         assert_eq!(write(alive, "after", "v").await, Ok(vec![Reply::Integer(1)]));
-        assert!(killed.elapsed() < Duration::from_secs(1), "{:?}", killed.elapsed());
+        assert!(killed_at.elapsed() < Duration::from_secs(1), "{:?}", killed_at.elapsed());
         for round in 0..50 {
             assert_eq!(read(alive, &format!("f{round}")).await, bulk("v"));
         }
@@ -84,28 +84,28 @@ async fn of_two_processes_on_a_host_the_survivor_goes_on_with_every_write() {
         assert_eq!((status.formation.epoch, status.voters.len()), (2, 1));
         assert!(status.origin.unwrap().contains("1 of 2 voters"));
         until("the end of the dead one's session", || alive.consensus.status().sessions == 1).await;
-        assert!(killed.elapsed() < Duration::from_secs(1), "{:?}", killed.elapsed());
-        assert!(alive.consensus.shared.replica.running().is_ok());
+        assert!(killed_at.elapsed() < Duration::from_secs(1), "{:?}", killed_at.elapsed());
+        assert!(alive.consensus.shared.replica.check_running().is_ok());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_has_yet_to_catch_up_does_not_go_on_with_the_voters_of_the_past() {
+async fn a_lagging_node_does_not_recover_from_a_stale_voter_set() {
     let world = World::new();
     let (voter, late) = (world.node(1).await, world.node(2).await);
     voter.consensus.form_alone().await.unwrap();
-    voter.consensus.shared.voters.memory.rest();
+    voter.consensus.shared.voters.tracker.pause();
     let value = "x".repeat(512 * 1024);
     for round in 0..40 {
         write(&voter, &format!("f{round}"), &value).await.unwrap();
     }
     world.network.set_default(Link { delay: Duration::from_millis(20), ..Link::default() });
     let formation = voter.consensus.formation();
-    let known = Candidate { formation, ..voter.candidate.clone() };
-    late.consensus.step_towards_cluster(std::slice::from_ref(&known), None).await;
-    let has = || late.consensus.shared.replica.log.size().0;
-    until("some of the log", || has() > 5).await;
-    assert!(has() < 40, "{}", has());
+    let seed = Candidate { formation, ..voter.candidate.clone() };
+    late.consensus.step_towards_cluster(std::slice::from_ref(&seed), None).await;
+    let log_len = || late.consensus.shared.replica.log.size().0;
+    until("some of the log", || log_len() > 5).await;
+    assert!(log_len() < 40, "{}", log_len());
     world.kill(&voter);
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!((epoch(&late), late.consensus.status().role), (1, Role::Observer));
@@ -114,7 +114,7 @@ async fn a_node_that_has_yet_to_catch_up_does_not_go_on_with_the_voters_of_the_p
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_under_way_when_the_leader_dies_happen_once() {
+async fn writes_in_flight_when_the_leader_dies_apply_once() {
     let world = World::new();
     let nodes = world.nodes(2).await;
     let leader = nodes[0].consensus.status().leader.unwrap();
@@ -145,10 +145,10 @@ async fn two_survivors_of_five_agree_on_one_epoch_and_keep_their_clients_answers
     }
     let sessions: Vec<_> = nodes[3..].iter().map(|node| node.consensus.session()).collect();
     nodes[..3].iter().for_each(|node| world.kill(node));
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     let (first, second) = tokio::join!(write(&nodes[3], "a", "v"), write(&nodes[4], "b", "v"));
     assert_eq!((first, second), (Ok(vec![Reply::Integer(1)]), Ok(vec![Reply::Integer(1)])));
-    assert!(killed.elapsed() < Duration::from_secs(1), "{:?}", killed.elapsed());
+    assert!(killed_at.elapsed() < Duration::from_secs(1), "{:?}", killed_at.elapsed());
     assert_eq!(nodes[3].consensus.formation(), nodes[4].consensus.formation());
     assert_eq!(epoch(&nodes[3]), 2);
     for (round, _) in nodes.iter().enumerate() {
@@ -156,8 +156,8 @@ async fn two_survivors_of_five_agree_on_one_epoch_and_keep_their_clients_answers
             assert_eq!(read(survivor, &format!("f{round}")).await, bulk("v"));
         }
     }
-    let same: Vec<_> = nodes[3..].iter().map(|node| node.consensus.session()).collect();
-    assert_eq!(same, sessions, "a survivor's session goes on");
+    let sessions_after: Vec<_> = nodes[3..].iter().map(|node| node.consensus.session()).collect();
+    assert_eq!(sessions_after, sessions, "a survivor's session goes on");
 }
 
 #[tokio::test(start_paused = true)]
@@ -177,11 +177,11 @@ async fn a_node_that_follows_does_not_go_back_to_an_older_epoch_or_form_another(
     let expect = Some(Expect { nodes: 2, voters: 2 });
     node.consensus.step_towards_cluster(&[other], expect).await;
     assert_eq!(shared.replica.links.formation(), next);
-    assert!(!shared.replica.is_formed());
+    assert!(!shared.replica.has_entries());
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_locks_nobody_goes_on_until_an_operator_says_so() {
+async fn without_host_locks_recovery_needs_an_operator() {
     let network = MemoryNetwork::new(1);
     let mut nodes = Vec::new();
     for number in 1..=3 {
@@ -204,12 +204,12 @@ async fn without_locks_nobody_goes_on_until_an_operator_says_so() {
     network.isolate(address(&nodes[2]));
     network.heal();
     network.isolate(address(&nodes[2]));
-    let back: Vec<_> = nodes[..2].iter().collect();
-    gossip_until("the other to follow", &back, || epoch(&nodes[1]) == 2).await;
-    gossip_until("a session", &back, || nodes[1].consensus.session().is_some()).await;
+    let reachable: Vec<_> = nodes[..2].iter().collect();
+    gossip_until("the other to follow", &reachable, || epoch(&nodes[1]) == 2).await;
+    gossip_until("a session", &reachable, || nodes[1].consensus.session().is_some()).await;
     assert_eq!(read(&nodes[1], "g").await, bulk("v"));
     assert_eq!(write(&nodes[1], "h", "v").await, Ok(vec![Reply::Integer(1)]));
-    assert!(nodes[1].consensus.shared.replica.running().is_ok());
+    assert!(nodes[1].consensus.shared.replica.check_running().is_ok());
 }
 
 #[tokio::test(start_paused = true)]
@@ -227,11 +227,11 @@ async fn a_quorum_of_the_old_epoch_yields_to_a_recovery_and_their_logs_do_not_mi
     write(&nodes[0], "new", "v").await.unwrap();
     network.heal();
     let all: Vec<_> = nodes.iter().collect();
-    let is_one = || nodes.iter().all(|it| epoch(it) == 2 && it.consensus.shared.is_current());
-    gossip_until("one cluster", &all, is_one).await;
+    let is_merged = || nodes.iter().all(|it| epoch(it) == 2 && it.consensus.shared.is_current());
+    gossip_until("one cluster", &all, is_merged).await;
     assert_ne!(read(&nodes[2], "new").await, Reply::Nil);
     assert_eq!(read(&nodes[0], "old").await, Reply::Nil);
-    assert!(nodes[1].consensus.take_brought().unwrap().is_replaced, "its writes are to be saved");
+    assert!(nodes[1].consensus.take_diverged().unwrap().is_replaced, "its writes are to be saved");
 }
 
 #[tokio::test(start_paused = true)]
@@ -242,9 +242,9 @@ async fn the_session_of_a_dead_process_ends_at_once() {
     let dead = nodes.iter().find(|node| node.candidate.node != leader).unwrap();
     let alive = nodes.iter().find(|node| node.candidate.node == leader).unwrap();
     world.kill(dead);
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     until("two sessions", || alive.consensus.status().sessions == 2).await;
-    assert!(killed.elapsed() < Duration::from_millis(200), "{:?}", killed.elapsed());
+    assert!(killed_at.elapsed() < Duration::from_millis(200), "{:?}", killed_at.elapsed());
     assert!(alive.consensus.shared.voters.is_gone(dead.candidate.node));
     assert_eq!(epoch(alive), 1, "a majority lives");
 }
@@ -257,37 +257,41 @@ async fn a_leader_that_is_proven_dead_is_succeeded_at_once_and_its_session_ends(
     let (dead, alive): (Vec<_>, Vec<_>) = nodes.iter().partition(|n| n.candidate.node == leader);
     write(dead[0], "before", "v").await.unwrap();
     world.kill(dead[0]);
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     for node in &alive {
         write(node, "after", "v").await.unwrap();
     }
     until("the end of the session", || alive.iter().all(|n| n.consensus.status().sessions == 2))
         .await;
     // Less than any of them waits for a leader that is only silent.
-    assert!(killed.elapsed() < Duration::from_millis(200), "{:?}", killed.elapsed());
+    assert!(killed_at.elapsed() < Duration::from_millis(200), "{:?}", killed_at.elapsed());
     assert_eq!(read(alive[0], "before").await, bulk("v"));
     assert!(alive.iter().all(|node| epoch(node) == 1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_voter_with_most_succeeds_a_dead_leader_whoever_sees_to_it() {
+async fn the_voter_with_the_longest_log_succeeds_a_dead_leader() {
     for behind in 0..2 {
         let world = World::new();
         let nodes = world.nodes(3).await;
         let leader = nodes[0].consensus.status().leader.unwrap();
         let (dead, alive): (Vec<_>, Vec<_>) =
             nodes.iter().partition(|n| n.candidate.node == leader);
-        let place = |node: &TestNode| node.candidate.placement.address;
-        world.network.cut(place(dead[0]), place(alive[behind]));
+        let address_of = |node: &TestNode| node.candidate.placement.address;
+        world.network.cut(address_of(dead[0]), address_of(alive[behind]));
         write(dead[0], "before", "v").await.unwrap();
         let last = |node: &TestNode| node.consensus.shared.replica.log.last_index();
         assert!(last(alive[behind]) < last(alive[1 - behind]));
         world.network.heal();
         world.kill(dead[0]);
-        let killed = Instant::now();
+        let killed_at = Instant::now();
         write(alive[behind], "after", "v").await.unwrap();
         // Less than any of them waits for a leader that is only silent.
-        assert!(killed.elapsed() < Duration::from_millis(200), "{behind}: {:?}", killed.elapsed());
+        assert!(
+            killed_at.elapsed() < Duration::from_millis(200),
+            "{behind}: {:?}",
+            killed_at.elapsed()
+        );
         assert_eq!(read(alive[behind], "before").await, bulk("v"));
     }
 }
@@ -304,16 +308,16 @@ async fn a_leader_on_another_host_is_told_of_a_death() {
     form(&nodes).await;
     let leader = nodes[0].consensus.status().leader.unwrap();
     if leader != nodes[0].candidate.node {
-        let leads = nodes.iter().find(|node| node.candidate.node == leader).unwrap();
-        let trigger = leads.consensus.shared.replica.raft();
-        trigger.trigger().transfer_leader(nodes[0].candidate.node).await.unwrap();
+        let old_leader = nodes.iter().find(|node| node.candidate.node == leader).unwrap();
+        let raft = old_leader.consensus.shared.replica.raft();
+        raft.trigger().transfer_leader(nodes[0].candidate.node).await.unwrap();
         until("another leader", || nodes[0].consensus.shared.replica.is_leader()).await;
     }
     write(&nodes[1], "f", "v").await.unwrap();
     network.isolate(nodes[2].candidate.placement.address);
     host.kill(nodes[2].candidate.node);
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     until("two sessions", || nodes[0].consensus.status().sessions == 2).await;
-    assert!(killed.elapsed() < Duration::from_millis(500), "{:?}", killed.elapsed());
+    assert!(killed_at.elapsed() < Duration::from_millis(500), "{:?}", killed_at.elapsed());
     assert!(nodes[0].consensus.shared.voters.is_gone(nodes[2].candidate.node));
 }

@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use super::*;
 
 /// Reads, and writes what follows from it: two that run on one state lose something.
-const COUNT: &str = "
+const COUNTER_SCRIPT: &str = "
     local sum = tonumber(redis.call('hget', 'h', 'sum') or 0)
     for round = 1, 10 do
         sum = sum + 1
@@ -19,11 +19,11 @@ fn eval(script: &str, argument: &str) -> Request {
     Request::One(Operation::new(0, Command::parse(&words).unwrap()))
 }
 
-async fn ask(node: &TestNode, request: Request) -> Reply {
-    timeout(PATIENCE, node.consensus.submit(vec![request])).await.unwrap().unwrap().remove(0)
+async fn submit(node: &TestNode, request: Request) -> Reply {
+    timeout(TEST_TIMEOUT, node.consensus.submit(vec![request])).await.unwrap().unwrap().remove(0)
 }
 
-async fn three(network: &MemoryNetwork) -> [TestNode; 3] {
+async fn three_voters(network: &MemoryNetwork) -> [TestNode; 3] {
     let nodes = [node(network, 1).await, node(network, 2).await, node(network, 3).await];
     form(&nodes).await;
     nodes
@@ -42,7 +42,7 @@ async fn until_equal(nodes: &[TestNode]) {
 async fn scripts_and_writes_of_all_nodes_take_effect_once_and_in_one_order() {
     const ROUNDS: usize = 40;
     let network = MemoryNetwork::new(1);
-    let nodes = three(&network).await;
+    let nodes = three_voters(&network).await;
     let leader = nodes[0].consensus.status().leader.unwrap();
     let leader = nodes.iter().find(|node| node.candidate.node == leader).unwrap();
     let add = || {
@@ -52,8 +52,8 @@ async fn scripts_and_writes_of_all_nodes_take_effect_once_and_in_one_order() {
     let client = async |number: usize| {
         for round in 0..ROUNDS {
             let node = &nodes[number % 3];
-            ask(node, eval(COUNT, &format!("c{number}"))).await;
-            ask(node, add()).await;
+            submit(node, eval(COUNTER_SCRIPT, &format!("c{number}"))).await;
+            submit(node, add()).await;
             if number == 0 && round % 10 == 5 {
                 // Some are under way, and come again at the next leader.
                 network.isolate(leader.candidate.placement.address);
@@ -73,33 +73,35 @@ async fn scripts_and_writes_of_all_nodes_take_effect_once_and_in_one_order() {
 
 /// While its lease is over, a leader's engine refuses entries; the same leader goes on when its voters are back.
 #[tokio::test(start_paused = true)]
-async fn scripts_run_on_what_the_log_has_when_the_leader_was_cut_off_for_a_moment() {
+async fn scripts_stay_consistent_with_the_log_after_a_brief_leader_partition() {
     for seed in crate::tier::seeds(8) {
         let network = MemoryNetwork::new(seed);
-        let nodes = three(&network).await;
+        let nodes = three_voters(&network).await;
         let leader = nodes[0].consensus.status().leader.unwrap();
         let leader = nodes.iter().find(|node| node.candidate.node == leader).unwrap();
-        let place = leader.candidate.placement.address;
-        let is_over = std::cell::Cell::new(false);
+        let leader_address = leader.candidate.placement.address;
+        let is_done = std::cell::Cell::new(false);
         let client = async |number: usize| {
-            while !is_over.get() {
-                let script = eval(COUNT, &format!("c{number}"));
+            while !is_done.get() {
+                let script = eval(COUNTER_SCRIPT, &format!("c{number}"));
                 // What came of it may be unknown; what the state has must fit together all the same.
-                let asked = leader.consensus.submit(vec![script, hset(&format!("w{number}"), "v")]);
-                let _unknown = timeout(PATIENCE, asked).await.expect("it takes too long").is_err();
+                let submit_future =
+                    leader.consensus.submit(vec![script, hset(&format!("w{number}"), "v")]);
+                let _unknown =
+                    timeout(TEST_TIMEOUT, submit_future).await.expect("it takes too long").is_err();
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let cuts = async {
+        let partitions = async {
             for _ in 0..3 {
-                network.isolate(place);
+                network.isolate(leader_address);
                 tokio::time::sleep(Duration::from_millis(100 + 40 * seed)).await;
                 network.heal();
                 tokio::time::sleep(Duration::from_millis(300)).await;
             }
-            is_over.set(true);
+            is_done.set(true);
         };
-        tokio::join!(cuts, join_all((0..4).map(client)));
+        tokio::join!(partitions, join_all((0..4).map(client)));
         let mut runs = 0;
         for number in 0..4 {
             let Reply::Bulk(count) = read(leader, &format!("c{number}")).await else {
@@ -113,9 +115,9 @@ async fn scripts_run_on_what_the_log_has_when_the_leader_was_cut_off_for_a_momen
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_script_that_is_stopped_has_no_effect_and_those_beside_it_have_theirs() {
+async fn an_aborted_script_has_no_effect_and_keeps_the_other_writes_of_its_batch() {
     let network = MemoryNetwork::new(1);
-    let nodes = three(&network).await;
+    let nodes = three_voters(&network).await;
     for node in &nodes {
         let time_max = Duration::from_millis(5);
         let lua = crate::scripts::Config { time_max, ..Default::default() };
@@ -123,15 +125,16 @@ async fn a_script_that_is_stopped_has_no_effect_and_those_beside_it_have_theirs(
     }
     let endless = "redis.call('hset', 'h', 'endless', 1) while true do end";
     let requests = vec![
-        eval(COUNT, "before"),
+        eval(COUNTER_SCRIPT, "before"),
         eval(endless, ""),
         hset("plain", "v"),
-        eval(COUNT, "behind"),
+        eval(COUNTER_SCRIPT, "behind"),
         eval("redis.call('hset', 'h', 'large', string.rep('x', 2^27))", ""),
     ];
-    let replies = timeout(PATIENCE, nodes[0].consensus.submit(requests)).await.unwrap().unwrap();
-    let text = |at: usize| {
-        let Reply::Error(error) = &replies[at] else { panic!("{replies:?}") };
+    let replies =
+        timeout(TEST_TIMEOUT, nodes[0].consensus.submit(requests)).await.unwrap().unwrap();
+    let text = |index: usize| {
+        let Reply::Error(error) = &replies[index] else { panic!("{replies:?}") };
         error.to_string()
     };
     assert_eq!((&replies[0], &replies[2]), (&Reply::Integer(10), &Reply::Integer(1)));
@@ -140,22 +143,22 @@ async fn a_script_that_is_stopped_has_no_effect_and_those_beside_it_have_theirs(
     assert_eq!(read(&nodes[1], "endless").await, Reply::Nil);
     assert_eq!(read(&nodes[1], "behind").await, Reply::Nil);
     let large = eval("redis.call('hset', 'h', 'large', string.rep('x', 2^27))", "");
-    assert!(matches!(ask(&nodes[1], large).await, Reply::Error(_)));
+    assert!(matches!(submit(&nodes[1], large).await, Reply::Error(_)));
     assert_eq!(read(&nodes[1], "large").await, Reply::Nil);
-    assert_eq!(ask(&nodes[2], eval(COUNT, "after")).await, Reply::Integer(20));
+    assert_eq!(submit(&nodes[2], eval(COUNTER_SCRIPT, "after")).await, Reply::Integer(20));
     until_equal(&nodes).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_script_that_one_node_has_heard_of_is_known_on_all() {
+async fn a_script_run_on_one_node_is_cached_on_all() {
     let network = MemoryNetwork::new(1);
-    let nodes = three(&network).await;
-    assert_eq!(ask(&nodes[0], eval("return 7", "")).await, Reply::Integer(7));
+    let nodes = three_voters(&network).await;
+    assert_eq!(submit(&nodes[0], eval("return 7", "")).await, Reply::Integer(7));
     let name = crate::command::script::ScriptName::of(b"return 7").to_string();
     let words = ["EVALSHA".into(), Bytes::from(name), "0".into()];
     for node in &nodes {
         let request = Request::One(Operation::new(0, Command::parse(&words).unwrap()));
-        assert_eq!(ask(node, request).await, Reply::Integer(7));
+        assert_eq!(submit(node, request).await, Reply::Integer(7));
     }
     until_equal(&nodes).await;
 }

@@ -1,17 +1,17 @@
-//! Tests of `requests/showing.rs`: long entries in groups of whole nodes.
+//! Tests of `requests/reveal.rs`: long entries in groups of whole nodes.
 //!
 //! They check that every later read sees what any node has shown.
 
 use super::*;
-use crate::consensus::replica::long::LONG;
+use crate::consensus::replica::long_entry::LONG_EFFORT;
 use crate::consensus::replica::raft::{LogId, Vote};
-use crate::consensus::requests::showing::answer;
+use crate::consensus::requests::reveal::answer;
 use crate::consensus::survival::shared::Survival;
 
 /// Sets `f` and very many other fields.
-fn long(value: &str) -> Request {
+fn long_write(value: &str) -> Request {
     let value = Bytes::from(value.to_owned());
-    let others = (0..LONG).map(|number| Bytes::from(number.to_string()));
+    let others = (0..LONG_EFFORT).map(|number| Bytes::from(number.to_string()));
     let fields = others.chain([Bytes::from_static(b"f")]);
     let pairs = fields.map(|field| (field, value.clone())).collect();
     let key = Bytes::from_static(b"h");
@@ -35,7 +35,7 @@ fn hidden(node: &TestNode) -> Option<LogId> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_that_takes_long_keeps_nobody_from_reading_and_its_leader_shows_it_first() {
+async fn a_long_entry_blocks_no_read_and_is_revealed_on_the_leader_first() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
     let (leaders, others): (Vec<_>, Vec<_>) =
@@ -43,66 +43,66 @@ async fn an_entry_that_takes_long_keeps_nobody_from_reading_and_its_leader_shows
     let (leader, near, far) = (leaders[0], others[0], others[1]);
     write(leader, "f", "old").await.unwrap();
     // The leader waits for the voter that is late.
-    let place = |node: &TestNode| node.candidate.placement.address;
+    let address_of = |node: &TestNode| node.candidate.placement.address;
     let late = Link { delay: Duration::from_millis(30), ..Link::default() };
-    network.set_link(place(leader), place(far), late);
+    network.set_link(address_of(leader), address_of(far), late);
     let consensus = near.consensus.clone();
-    let writing = tokio::spawn(async move { consensus.submit(vec![long("new")]).await });
+    let write_task = tokio::spawn(async move { consensus.submit(vec![long_write("new")]).await });
     for node in [leader, near] {
         let mut entries = shared(node).replica.state.long.hidden.subscribe();
-        let taken = entries.wait_for(Option::is_some);
-        timeout(Duration::from_secs(10), taken).await.unwrap().unwrap();
+        let is_hidden = entries.wait_for(Option::is_some);
+        timeout(Duration::from_secs(10), is_hidden).await.unwrap().unwrap();
     }
     for node in [leader, near] {
         assert_eq!(read(node, "f").await, bulk("old"));
     }
     assert!(hidden(leader).is_some() && hidden(near).is_some(), "they were read before");
     let index = hidden(leader).unwrap().index();
-    let told = answer(&shared(near).requests, far.candidate.node, index).await;
-    assert!(matches!(told, Answer::NotLeader { .. }), "{told:?}");
+    let reply = answer(&shared(near).requests, far.candidate.node, index).await;
+    assert!(matches!(reply, Answer::NotLeader { .. }), "{reply:?}");
     let mut applied = shared(near).replica.state.applied();
     applied.wait_for(|applied| *applied >= index).await.unwrap();
     assert!(shared(leader).replica.state.applied_index() >= index);
     for node in &nodes {
         assert_eq!(read(node, "f").await, bulk("new"));
     }
-    assert_eq!(writing.await.unwrap(), Ok(vec![Reply::Ok]));
+    assert_eq!(write_task.await.unwrap(), Ok(vec![Reply::Ok]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_that_takes_long_outlives_its_leader() {
+async fn a_long_entry_survives_the_loss_of_its_leader() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
     let (leaders, others): (Vec<_>, Vec<_>) =
         nodes.iter().partition(|node| shared(node).replica.is_leader());
     let consensus = others[0].consensus.clone();
-    let writing = tokio::spawn(async move { consensus.submit(vec![long("new")]).await });
-    until("the entry", || hidden(others[0]).is_some() || writing.is_finished()).await;
+    let write_task = tokio::spawn(async move { consensus.submit(vec![long_write("new")]).await });
+    until("the entry", || hidden(others[0]).is_some() || write_task.is_finished()).await;
     network.isolate(leaders[0].candidate.placement.address);
-    assert_eq!(writing.await.unwrap(), Ok(vec![Reply::Ok]));
+    assert_eq!(write_task.await.unwrap(), Ok(vec![Reply::Ok]));
     assert_eq!(read(others[1], "f").await, bulk("new"));
     network.heal();
     assert_eq!(read(leaders[0], "f").await, bulk("new"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_waits_for_what_one_of_an_earlier_term_may_have_shown() {
+async fn a_leader_waits_for_entries_that_an_earlier_leader_may_have_revealed() {
     let network = MemoryNetwork::new(1);
     let node = node(&network, 1).await;
     node.consensus.form_alone().await.unwrap();
     write(&node, "f", "v").await.unwrap();
     let state = &shared(&node).replica.state;
     let (last, next) = (state.position().0.unwrap(), state.applied_index() + 1);
-    let own = *last.committed_leader_id();
+    let current = *last.committed_leader_id();
     let earlier = Vote::new(0, shared(&node).replica.node).leader_id;
-    for (term, seen) in [(own, next - 1), (earlier, next)] {
+    for (term, visible) in [(current, next - 1), (earlier, next)] {
         let id = LogId::new(term, next);
         state.long.hide(id);
-        assert_eq!(shared(&node).requests.seen_of(next).await, Some(seen));
-        assert_eq!(shared(&node).requests.seen_of(next - 1).await, Some(next - 1));
+        assert_eq!(shared(&node).requests.visible_index(next).await, Some(visible));
+        assert_eq!(shared(&node).requests.visible_index(next - 1).await, Some(next - 1));
         state.long.reveal(id);
     }
-    assert_eq!(shared(&node).requests.seen_of(next).await, None, "nobody has applied it");
+    assert_eq!(shared(&node).requests.visible_index(next).await, None, "nobody has applied it");
 }
 
 #[tokio::test(start_paused = true)]
@@ -111,12 +111,12 @@ async fn a_node_that_does_not_reach_the_leader_gets_the_permission_from_another(
     let nodes = group(&network).await;
     let leader = nodes.iter().find(|node| shared(node).replica.is_leader()).unwrap();
     let observer = node(&network, 4).await;
-    let known = Candidate { formation: leader.consensus.formation(), ..leader.candidate.clone() };
-    observer.consensus.step_towards_cluster(&[known], None).await;
+    let seed = Candidate { formation: leader.consensus.formation(), ..leader.candidate.clone() };
+    observer.consensus.step_towards_cluster(&[seed], None).await;
     until("a session", || observer.consensus.session().is_some()).await;
     network.cut(address(4), leader.candidate.placement.address);
     network.cut(leader.candidate.placement.address, address(4));
-    leader.consensus.submit(vec![long("new")]).await.unwrap();
+    leader.consensus.submit(vec![long_write("new")]).await.unwrap();
     let index = shared(leader).replica.state.applied_index();
     until("the entry", || hidden(&observer).is_some()).await;
     until("the permission", || shared(&observer).replica.state.applied_index() >= index).await;
@@ -127,10 +127,10 @@ async fn a_node_whose_engine_has_stopped_passes_no_permission_on() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
     let follower = nodes.iter().find(|node| !shared(node).replica.is_leader()).unwrap();
-    follower.consensus.submit(vec![long("new")]).await.unwrap();
+    follower.consensus.submit(vec![long_write("new")]).await.unwrap();
     let follower = shared(follower);
-    let (asker, index) = (NodeId::from_random(9), follower.replica.state.applied_index());
-    assert!(matches!(answer(&follower.requests, asker, index).await, Answer::Done));
+    let (requester, index) = (NodeId::from_random(9), follower.replica.state.applied_index());
+    assert!(matches!(answer(&follower.requests, requester, index).await, Answer::Done));
     follower.replica.raft().shutdown().await.unwrap();
-    assert!(matches!(answer(&follower.requests, asker, index).await, Answer::NotLeader { .. }));
+    assert!(matches!(answer(&follower.requests, requester, index).await, Answer::NotLeader { .. }));
 }

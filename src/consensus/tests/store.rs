@@ -13,18 +13,18 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::vote::RaftLeaderId;
 
-use super::{PATIENCE, address, node, node_of, until};
+use super::{TEST_TIMEOUT, address, node, node_with_store, until};
 use crate::consensus::replica::cluster_time::ClusterTime;
 use crate::consensus::replica::log::LogStore;
-use crate::consensus::replica::machine::{ApplyGate, Machine};
+use crate::consensus::replica::machine::{ApplyGate, StateMachine};
 use crate::consensus::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote};
 use crate::consensus::replica::state::State;
 use crate::consensus::replica::store::Store;
 use crate::consensus::replica::wire::{Answer, Call};
-use crate::consensus::replica::witness::Stand;
+use crate::consensus::replica::witness::WitnessHook;
 use crate::consensus::session::clients::Clients;
 use crate::consensus::session::notices;
-use crate::consensus::session::pending::Pending;
+use crate::consensus::session::pending::PendingWrites;
 use crate::consensus::{Config, Timing};
 use crate::host::Place;
 use crate::ids::{FormationId, NodeId};
@@ -37,8 +37,8 @@ struct Builder {
     is_on_disk: bool,
 }
 
-impl StoreBuilder<Types, LogStore, Machine> for Builder {
-    async fn build(&self) -> Result<((), LogStore, Machine), StorageError<Types>> {
+impl StoreBuilder<Types, LogStore, StateMachine> for Builder {
+    async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<Types>> {
         let node = NodeId::from_random(1);
         let store = if self.is_on_disk {
             Store::open(Arc::new(SimDisk::new()), node).expect("an empty disk opens")
@@ -46,14 +46,14 @@ impl StoreBuilder<Types, LogStore, Machine> for Builder {
             Store::in_memory(node)
         };
         let (outbox, _) = notices::channel();
-        let pending = Pending::new(node, Clients::default(), 1 << 20, outbox);
+        let pending = PendingWrites::new(node, Clients::default(), 1 << 20, outbox);
         let state = Arc::new(State::new(
-            crate::consensus::Followed::new(crate::command::settings::Settings::default()),
+            crate::consensus::AdoptedSettings::new(crate::command::settings::Settings::default()),
             pending,
-            Stand::default(),
+            WitnessHook::default(),
             ClusterTime::new(Clock::system(), 0),
         ));
-        Ok(((), store.log, Machine::new(state, ApplyGate::default(), store.snapshots)))
+        Ok(((), store.log, StateMachine::new(state, ApplyGate::default(), store.snapshots)))
     }
 }
 
@@ -77,7 +77,7 @@ fn open(disk: &SimDisk) -> Result<Store, Error> {
 
 /// A disk with an incarnation, a vote in term 3 and ten entries, and a snapshot of the first eight
 /// as of `formation`.
-async fn used(first: FormationId, formation: FormationId) -> SimDisk {
+async fn populated_disk(first: FormationId, formation: FormationId) -> SimDisk {
     let disk = SimDisk::new();
     let mut store = open(&disk).unwrap();
     store.log.set_formation(first);
@@ -91,15 +91,15 @@ async fn used(first: FormationId, formation: FormationId) -> SimDisk {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_was_being_formed_anew_is_formed_anew() {
+async fn an_interrupted_formation_change_completes_on_open() {
     let first = FormationId::first(7);
-    let store = open(&used(first, first).await).unwrap();
+    let store = open(&populated_disk(first, first).await).unwrap();
     let (mut log, node) = (store.log.clone(), store.node());
     assert_eq!((store.formation(), node), (Some(first), NodeId::from_random(9)));
     assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(3, 9)));
 
     let next = first.next(8);
-    let disk = used(first, next).await;
+    let disk = populated_disk(first, next).await;
     for _ in 0..2 {
         // The second time there is nothing left to do.
         let store = open(&disk).unwrap();
@@ -114,12 +114,12 @@ async fn a_cluster_that_was_being_formed_anew_is_formed_anew() {
 #[tokio::test(start_paused = true)]
 async fn a_log_without_its_snapshot_and_a_snapshot_without_its_log_are_refused() {
     let formation = FormationId::first(7);
-    let disk = used(formation, formation).await;
+    let disk = populated_disk(formation, formation).await;
     open(&disk).unwrap().log.purge(id(3, 7)).await.unwrap();
     open(&disk).unwrap();
-    for (part, expected) in [("snapshot-", "a snapshot: missing"), ("log-", "the log: missing")] {
+    for (prefix, expected) in [("snapshot-", "a snapshot: missing"), ("log-", "the log: missing")] {
         let disk = disk.fork();
-        for name in disk.list().unwrap().iter().filter(|name| name.starts_with(part)) {
+        for name in disk.list().unwrap().iter().filter(|name| name.starts_with(prefix)) {
             disk.remove(name).unwrap();
         }
         let error = open(&disk).unwrap_err().to_string();
@@ -128,33 +128,35 @@ async fn a_log_without_its_snapshot_and_a_snapshot_without_its_log_are_refused()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_back_votes_for_nobody_until_the_old_leader_may_be_gone() {
+async fn a_restarted_node_refuses_votes_for_one_election_timeout() {
     let network = MemoryNetwork::new(1);
     let disk = SimDisk::new();
     let (number, config, locks) = (1, Config::default(), &Place::Nowhere);
-    let first = node_of(&network, number, config.clone(), locks, open(&disk).unwrap()).await;
+    let first =
+        node_with_store(&network, number, config.clone(), locks, open(&disk).unwrap()).await;
     first.consensus.form_alone().await.unwrap();
     until("a session", || first.consensus.session().is_some()).await;
     let formation = first.consensus.formation().unwrap();
     network.remove(address(number));
     let disk = disk.power_cut(Survival::Everything);
-    let asking = node(&network, 2).await;
-    asking.consensus.shared.replica.links.set_formation(formation);
-    let back = node_of(&network, 3, config, locks, open(&disk).unwrap()).await;
-    let request = || VoteRequest::new(Vote::new(90, asking.candidate.node), Some(id(90, 1_000)));
-    let links = Arc::clone(&asking.consensus.shared.replica.links);
-    let peer = links.peer(NodeId::from_random(9), &back.candidate.placement);
+    let challenger = node(&network, 2).await;
+    challenger.consensus.shared.replica.links.set_formation(formation);
+    let restarted = node_with_store(&network, 3, config, locks, open(&disk).unwrap()).await;
+    let request =
+        || VoteRequest::new(Vote::new(90, challenger.candidate.node), Some(id(90, 1_000)));
+    let links = Arc::clone(&challenger.consensus.shared.replica.links);
+    let peer = links.peer(NodeId::from_random(9), &restarted.candidate.placement);
     for call in [Call::Vote(request()), Call::PreVote(request())] {
-        let answer = links.call(&peer, &call, PATIENCE).await.unwrap();
+        let answer = links.call(&peer, &call, TEST_TIMEOUT).await.unwrap();
         assert!(matches!(answer, Answer::Refused { .. }), "{answer:?}");
     }
     tokio::time::sleep(Timing::default().election_max).await;
-    let answer = links.call(&peer, &Call::PreVote(request()), PATIENCE).await.unwrap();
+    let answer = links.call(&peer, &Call::PreVote(request()), TEST_TIMEOUT).await.unwrap();
     assert!(matches!(answer, Answer::Vote(_)), "{answer:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_start_has_a_greater_number_also_when_the_clock_goes_back() {
+async fn start_numbers_increase_even_if_the_clock_goes_back() {
     let disk = SimDisk::new();
     let start = async |disk: &SimDisk, now| {
         let store = Store::open(Arc::new(disk.clone()), NodeId::from_random(1)).expect("opens");

@@ -12,43 +12,47 @@ use crate::host::Place;
 use crate::transport::Link;
 
 /// Cuts two nodes apart and waits until one has gone on; gives that one first.
-async fn part<'a>(world: &World, nodes: &'a [TestNode]) -> (&'a TestNode, &'a TestNode) {
-    let place = |number: usize| nodes[number].candidate.placement.address;
-    world.network.cut(place(0), place(1));
-    world.network.cut(place(1), place(0));
+async fn partition_pair<'a>(world: &World, nodes: &'a [TestNode]) -> (&'a TestNode, &'a TestNode) {
+    let address_of = |number: usize| nodes[number].candidate.placement.address;
+    world.network.cut(address_of(0), address_of(1));
+    world.network.cut(address_of(1), address_of(0));
     until("one to go on", || nodes.iter().any(|node| epoch(node) == 2)).await;
-    let (ahead, left): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| epoch(node) == 2);
-    (ahead[0], left[0])
+    let (winner, loser): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| epoch(node) == 2);
+    (winner[0], loser[0])
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_that_are_cut_apart_one_goes_on_and_the_other_follows_with_what_it_had_bound() {
+async fn one_of_a_partitioned_pair_takes_over_and_the_other_rejoins() {
     for writer in 0..2 {
         let world = World::new();
         let nodes = world.nodes(2).await;
         for round in 0..50 {
             write(&nodes[round % 2], &format!("f{round}"), "v").await.unwrap();
         }
-        let cut = Instant::now();
-        let (ahead, left) = part(&world, &nodes).await;
-        assert_eq!(write(ahead, "after", "v").await, Ok(vec![Reply::Integer(1)]));
-        assert!(cut.elapsed() < Duration::from_secs(3), "{:?}", cut.elapsed());
+        let partitioned_at = Instant::now();
+        let (winner, loser) = partition_pair(&world, &nodes).await;
+        assert_eq!(write(winner, "after", "v").await, Ok(vec![Reply::Integer(1)]));
+        assert!(
+            partitioned_at.elapsed() < Duration::from_secs(3),
+            "{:?}",
+            partitioned_at.elapsed()
+        );
         // Sent while no leader can take it: it is applied once, or its outcome is unknown.
         let late = nodes[writer].consensus.clone();
         let late = tokio::spawn(async move { late.submit(vec![hset("late", "v")]).await });
         tokio::time::sleep(Duration::from_secs(5)).await;
-        assert_eq!((epoch(ahead), epoch(left)), (2, 1), "it has yet to reach the other");
-        let halted = left.consensus.status().halted.unwrap();
+        assert_eq!((epoch(winner), epoch(loser)), (2, 1), "it has yet to reach the other");
+        let halted = loser.consensus.status().halted.unwrap();
         assert!(halted.contains("went on without this one"), "{halted}");
         world.network.heal();
-        until("the other to follow", || epoch(left) == 2 && left.consensus.session().is_some())
+        until("the other to follow", || epoch(loser) == 2 && loser.consensus.session().is_some())
             .await;
         assert_eq!(
-            ahead.consensus.formation(),
-            Some(left.consensus.shared.replica.links.formation())
+            winner.consensus.formation(),
+            Some(loser.consensus.shared.replica.links.formation())
         );
         assert!(matches!(late.await.unwrap(), Ok(_) | Err(Error::Unknown)));
-        for node in [ahead, left] {
+        for node in [winner, loser] {
             for round in 0..50 {
                 assert_eq!(read(node, &format!("f{round}")).await, bulk("v"));
             }
@@ -60,7 +64,7 @@ async fn of_two_that_are_cut_apart_one_goes_on_and_the_other_follows_with_what_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_that_are_left_of_three_one_goes_on_without_the_other() {
+async fn takeover_works_after_three_voters_shrink_to_two() {
     for victim in 0..3 {
         let world = World::new();
         let mut nodes = world.nodes(3).await;
@@ -68,14 +72,14 @@ async fn of_two_that_are_left_of_three_one_goes_on_without_the_other() {
         world.kill(&nodes.remove(victim));
         let has_two = |node: &TestNode| node.consensus.shared.replica.voters().len() == 2;
         until("two voters", || nodes.iter().all(has_two)).await;
-        let (ahead, _) = part(&world, &nodes).await;
-        assert_eq!(write(ahead, "g", "v").await, Ok(vec![Reply::Integer(1)]));
-        assert_eq!(read(ahead, "f").await, bulk("v"));
+        let (winner, _) = partition_pair(&world, &nodes).await;
+        assert_eq!(write(winner, "g", "v").await, Ok(vec![Reply::Integer(1)]));
+        assert_eq!(read(winner, "f").await, bulk("v"));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_silence_is_waited_for() {
+async fn a_short_partition_causes_no_takeover() {
     let world = World::new();
     let nodes = world.nodes(2).await;
     write(&nodes[0], "f", "v").await.unwrap();
@@ -89,64 +93,65 @@ async fn a_short_silence_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_the_one_that_went_on_dies_alone_the_other_goes_on_beyond_it() {
+async fn the_loser_skips_an_epoch_if_the_winner_dies_without_sharing_its_state() {
     let world = World::new();
     let nodes = world.nodes(2).await;
     write(&nodes[0], "f", "v").await.unwrap();
-    let (ahead, left) = part(&world, &nodes).await;
-    world.kill(ahead);
-    assert!(write(left, "g", "v").await.is_ok());
-    assert_eq!(read(left, "f").await, bulk("v"));
-    assert_eq!(epoch(left), 3);
+    let (winner, loser) = partition_pair(&world, &nodes).await;
+    world.kill(winner);
+    assert!(write(loser, "g", "v").await.is_ok());
+    assert_eq!(read(loser, "f").await, bulk("v"));
+    assert_eq!(epoch(loser), 3);
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_others_have_the_state_of_the_one_that_died_the_other_waits_for_them() {
+async fn the_loser_waits_if_the_dead_winner_had_shared_its_state() {
     let world = World::new();
     let nodes = world.nodes(2).await;
-    let (ahead, left) = part(&world, &nodes).await;
-    write(ahead, "f", "v").await.unwrap();
+    let (winner, loser) = partition_pair(&world, &nodes).await;
+    write(winner, "f", "v").await.unwrap();
     let third = world.node(3).await;
-    let both = [ahead, &third];
+    let both = [winner, &third];
     gossip_until("a session", &both, || third.consensus.session().is_some()).await;
-    until("the end of the other's session", || ahead.consensus.status().sessions == 2).await;
-    world.kill(ahead);
+    until("the end of the other's session", || winner.consensus.status().sessions == 2).await;
+    world.kill(winner);
     until("a halt that is told", || {
-        let halted = left.consensus.status().halted;
+        let halted = loser.consensus.status().halted;
         halted.is_some_and(|halted| halted.contains("has died since"))
     })
     .await;
-    assert_eq!(epoch(left), 1);
+    assert_eq!(epoch(loser), 1);
     until("the third to go on", || epoch(&third) == 3).await;
     assert_eq!(read(&third, "f").await, bulk("v"));
     world.network.heal();
-    world.kill(ahead);
-    gossip_until("the other to follow", &[left, &third], || epoch(left) == 3).await;
-    gossip_until("a session", &[left, &third], || left.consensus.session().is_some()).await;
-    assert_eq!(read(left, "f").await, bulk("v"));
+    world.kill(winner);
+    gossip_until("the other to follow", &[loser, &third], || epoch(loser) == 3).await;
+    gossip_until("a session", &[loser, &third], || loser.consensus.session().is_some()).await;
+    assert_eq!(read(loser, "f").await, bulk("v"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_too_late_or_may_have_lost_its_vote_goes_on_as_before() {
+async fn takeover_is_abandoned_if_already_claimed_or_the_vote_may_be_lost() {
     let world = World::new();
     let nodes = world.nodes(2).await;
     let leads = |node: &&TestNode| node.consensus.shared.replica.is_leader();
     let (leaders, others): (Vec<_>, Vec<_>) = nodes.iter().partition(leads);
     let (leader, other) = (&leaders[0].consensus.shared, &others[0].consensus.shared);
     let before = leader.replica.links.formation();
-    leader.voters.memory.rest();
-    let place = |shared: &Survival| shared.replica.placement.address;
-    world.network.cut(place(leader), place(other));
-    world.network.cut(place(other), place(leader));
+    leader.voters.tracker.pause();
+    let address_of = |shared: &Survival| shared.replica.placement.address;
+    world.network.cut(address_of(leader), address_of(other));
+    world.network.cut(address_of(other), address_of(leader));
     // The leader is to lose its vote.
     let change = openraft::ChangeMembers::ReplaceAllVoters([other.replica.node].into());
     let raft = leader.replica.raft();
-    let changing = tokio::spawn(async move { raft.change_membership(change, true).await.is_ok() });
+    let change_task =
+        tokio::spawn(async move { raft.change_membership(change, true).await.is_ok() });
     let has_change = || leader.replica.membership().membership().get_joint_config().len() == 2;
     until("the change in the log", has_change).await;
     assert_eq!(leader.take_over(other.replica.node, before.next(7)).await, Ok(false));
     assert_eq!(leader.replica.links.host.claim_over(before).unwrap(), None);
-    assert!(!changing.await.unwrap(), "its engine has stopped");
+    assert!(!change_task.await.unwrap(), "its engine has stopped");
     // The leader has claimed it already.
     assert!(leader.replica.links.host.claim(before, before.next(8), leader.replica.node).unwrap());
     assert_eq!(other.take_over(leader.replica.node, before.next(9)).await, Ok(false));
@@ -155,12 +160,12 @@ async fn who_is_too_late_or_may_have_lost_its_vote_goes_on_as_before() {
     for node in &nodes {
         write(node, "f", "v").await.unwrap();
         assert_eq!(epoch(node), 1);
-        assert!(node.consensus.shared.replica.running().is_ok());
+        assert!(node.consensus.shared.replica.check_running().is_ok());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_the_second_one_gets_its_vote_either_goes_on_without_the_other() {
+async fn either_node_can_take_over_while_the_second_is_being_promoted() {
     for survivor in 0..2 {
         let world = World::new();
         let nodes = [world.node(1).await, world.node(2).await];
@@ -170,10 +175,10 @@ async fn while_the_second_one_gets_its_vote_either_goes_on_without_the_other() {
         // So slow that the change is seen under way.
         world.network.set_default(Link { delay: Duration::from_millis(50), ..Link::default() });
         let formation = first.consensus.formation();
-        let known = Candidate { formation, ..first.candidate.clone() };
-        second.consensus.step_towards_cluster(std::slice::from_ref(&known), None).await;
-        let sets = || nodes[survivor].consensus.shared.replica.membership();
-        until("the change", || sets().membership().get_joint_config().len() == 2).await;
+        let seed = Candidate { formation, ..first.candidate.clone() };
+        second.consensus.step_towards_cluster(std::slice::from_ref(&seed), None).await;
+        let membership = || nodes[survivor].consensus.shared.replica.membership();
+        until("the change", || membership().membership().get_joint_config().len() == 2).await;
         for node in &nodes {
             world.network.isolate(node.candidate.placement.address);
         }
@@ -190,8 +195,8 @@ async fn two_on_different_hosts_wait_for_each_other() {
     let network = MemoryNetwork::new(1);
     let mut nodes = Vec::new();
     for number in 1..=2 {
-        let place = Place::Memory(crate::host::MemoryHost::default());
-        nodes.push(node_on(&network, number, Config::default(), &place).await);
+        let address_of = Place::Memory(crate::host::MemoryHost::default());
+        nodes.push(node_on(&network, number, Config::default(), &address_of).await);
     }
     form(&nodes).await;
     write(&nodes[0], "f", "v").await.unwrap();
@@ -200,8 +205,8 @@ async fn two_on_different_hosts_wait_for_each_other() {
     assert_eq!((epoch(&nodes[0]), epoch(&nodes[1])), (1, 1));
     let halted = nodes[0].consensus.status().halted.unwrap();
     assert!(halted.contains("no leader with a quorum of the 2 voters"), "{halted}");
-    let reading = nodes[0].consensus.read(nodes[0].consensus.now(), &[hget("f")]);
-    assert_eq!(reading, [bulk("v")], "local reads go on");
+    let replies = nodes[0].consensus.read(nodes[0].consensus.now(), &[hget("f")]);
+    assert_eq!(replies, [bulk("v")], "local reads go on");
     network.heal();
     write(&nodes[0], "g", "v").await.unwrap();
     until("the end of the halt", || nodes[0].consensus.status().halted.is_none()).await;

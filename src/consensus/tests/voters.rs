@@ -30,7 +30,7 @@ impl Fleet {
         Self { network: MemoryNetwork::new(1), voting, nodes: Vec::new() }
     }
 
-    async fn with(target: usize, hosts: &[&str]) -> Self {
+    async fn with_hosts(target: usize, hosts: &[&str]) -> Self {
         let mut fleet = Self::new(target);
         for host in hosts {
             fleet.join(host).await;
@@ -47,8 +47,8 @@ impl Fleet {
         let node = start(&self.network, number, config, &Place::Nowhere, store, setting).await;
         if let Some(first) = self.nodes.first() {
             let formation = first.consensus.formation();
-            let known = Candidate { formation, ..first.candidate.clone() };
-            node.consensus.step_towards_cluster(std::slice::from_ref(&known), None).await;
+            let seed = Candidate { formation, ..first.candidate.clone() };
+            node.consensus.step_towards_cluster(std::slice::from_ref(&seed), None).await;
         } else {
             node.consensus.form_alone().await.unwrap();
         }
@@ -62,14 +62,14 @@ impl Fleet {
 
     /// Waits until so many vote, and no change is half done.
     async fn until_voters(&self, count: usize) {
-        let is_so = || {
+        let is_stable = || {
             self.find_leader().is_some_and(|leader| {
                 let membership = leader.consensus.shared.replica.membership();
                 let configs = membership.membership().get_joint_config().clone();
                 configs.len() == 1 && configs.iter().all(|voters| voters.len() == count)
             })
         };
-        until(&format!("{count} voters"), is_so).await;
+        until(&format!("{count} voters"), is_stable).await;
     }
 
     fn find_leader(&self) -> Option<&TestNode> {
@@ -82,25 +82,25 @@ impl Fleet {
         self.find_leader().unwrap()
     }
 
-    fn at(&self, id: NodeId) -> usize {
+    fn index_of(&self, id: NodeId) -> usize {
         self.nodes.iter().position(|node| node.candidate.node == id).unwrap()
     }
 
     /// Lets a node leave as a program does, and waits until it has.
-    async fn leave(&mut self, at: usize) -> Duration {
-        let node = self.nodes.remove(at);
-        let since = Instant::now();
+    async fn leave(&mut self, index: usize) -> Duration {
+        let node = self.nodes.remove(index);
+        let started = Instant::now();
         node.consensus.hand_over().await;
         node.consensus.leave().await;
-        let took = since.elapsed();
+        let elapsed = started.elapsed();
         node.consensus.stop().await;
         node.transport.close("leaving").await;
-        took
+        elapsed
     }
 
     /// Cuts a node off for ever.
-    fn kill(&mut self, at: usize) {
-        let node = self.nodes.remove(at);
+    fn kill(&mut self, index: usize) {
+        let node = self.nodes.remove(index);
         self.network.isolate(node.candidate.placement.address);
         tokio::spawn(async move { node.consensus.stop().await });
     }
@@ -109,29 +109,29 @@ impl Fleet {
 /// Writes without a pause until it is told to stop; gives how many were acknowledged. No write may fail.
 struct Load {
     stop: Arc<AtomicBool>,
-    writing: JoinHandle<u64>,
+    task: JoinHandle<u64>,
 }
 
 impl Load {
-    fn on(node: &TestNode) -> Self {
+    fn spawn(node: &TestNode) -> Self {
         let (consensus, stop) = (node.consensus.clone(), Arc::new(AtomicBool::new(false)));
         let stopped = Arc::clone(&stop);
-        let writing = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             let mut count = 0;
             while !stopped.load(Ordering::SeqCst) {
                 let field = format!("load{}", count % 10);
-                let written = consensus.submit(vec![hset(&field, &count.to_string())]).await;
-                assert!(written.is_ok(), "write {count}: {written:?}");
+                let result = consensus.submit(vec![hset(&field, &count.to_string())]).await;
+                assert!(result.is_ok(), "write {count}: {result:?}");
                 count += 1;
             }
             count
         });
-        Self { stop, writing }
+        Self { stop, task }
     }
 
-    async fn end(self) -> u64 {
+    async fn finish(self) -> u64 {
         self.stop.store(true, Ordering::SeqCst);
-        self.writing.await.unwrap()
+        self.task.await.unwrap()
     }
 }
 
@@ -139,46 +139,46 @@ impl Load {
 async fn votes_follow_the_nodes_from_one_to_five_and_back_without_a_failed_write() {
     let mut fleet = Fleet::new(5);
     fleet.join("").await;
-    let load = Load::on(&fleet.nodes[0]);
+    let load = Load::spawn(&fleet.nodes[0]);
     for voters in [2, 3, 3, 5] {
         fleet.join("").await;
         fleet.until_voters(voters).await;
     }
     for voters in [3, 3, 2, 1] {
         let last = fleet.nodes.len() - 1;
-        let took = fleet.leave(last).await;
-        assert!(took < Duration::from_secs(1), "{took:?}");
+        let elapsed = fleet.leave(last).await;
+        assert!(elapsed < Duration::from_secs(1), "{elapsed:?}");
         fleet.until_voters(voters).await;
     }
-    assert!(load.end().await > 100);
+    assert!(load.finish().await > 100);
     assert_eq!(fleet.nodes[0].consensus.status().voters, [fleet.nodes[0].candidate.node]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_voter_is_replaced_by_a_spare() {
-    let mut fleet = Fleet::with(3, &["", "", "", ""]).await;
-    let leader = fleet.at(fleet.leader().candidate.node);
+    let mut fleet = Fleet::with_hosts(3, &["", "", "", ""]).await;
+    let leader = fleet.index_of(fleet.leader().candidate.node);
     let voters = fleet.voters();
     let votes = |node: &TestNode| voters.contains(&node.candidate.node);
-    let dead = (0..4).find(|at| *at != leader && votes(&fleet.nodes[*at])).unwrap();
+    let dead = (0..4).find(|index| *index != leader && votes(&fleet.nodes[*index])).unwrap();
     let dead_id = fleet.nodes[dead].candidate.node;
     fleet.kill(dead);
-    let since = Instant::now();
+    let started = Instant::now();
     until("another voter", || {
         let voters = fleet.voters();
         voters.len() == 3 && !voters.contains(&dead_id)
     })
     .await;
-    let took = since.elapsed();
-    assert!(took > Duration::from_secs(2) && took < Duration::from_secs(4), "{took:?}");
+    let elapsed = started.elapsed();
+    assert!(elapsed > Duration::from_secs(2) && elapsed < Duration::from_secs(4), "{elapsed:?}");
     fleet.until_voters(3).await;
     assert_eq!(write(&fleet.nodes[0], "f", "v").await, Ok(vec![Reply::Integer(1)]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_voter_without_a_spare_keeps_its_vote() {
-    let mut fleet = Fleet::with(3, &["", "", ""]).await;
-    let leader = fleet.at(fleet.leader().candidate.node);
+    let mut fleet = Fleet::with_hosts(3, &["", "", ""]).await;
+    let leader = fleet.index_of(fleet.leader().candidate.node);
     let before = fleet.voters();
     fleet.kill((leader + 1) % 3);
     tokio::time::sleep(Duration::from_secs(15)).await;
@@ -189,9 +189,9 @@ async fn a_dead_voter_without_a_spare_keeps_its_vote() {
 
 /// Kills the leader of three voters and a spare in the middle of a change, while no node looks
 /// after the votes. Gives who is to lose its vote by the change.
-async fn die_in_a_change() -> (Fleet, NodeId) {
-    let mut fleet = Fleet::with(3, &["", "", "", ""]).await;
-    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.memory.rest());
+async fn kill_leader_in_joint_config() -> (Fleet, NodeId) {
+    let mut fleet = Fleet::with_hosts(3, &["", "", "", ""]).await;
+    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.tracker.pause());
     let leader = fleet.leader();
     let raft = leader.consensus.shared.replica.raft();
     // A step that was begun goes on to its end.
@@ -205,39 +205,39 @@ async fn die_in_a_change() -> (Fleet, NodeId) {
     let spare = fleet.nodes.iter().find(|node| !old.contains(&node.candidate.node)).unwrap();
     let (id, placement) = (spare.candidate.node, spare.candidate.placement.clone());
     raft.add_learner(id, placement, true).await.unwrap();
-    let gone = *old.iter().find(|id| **id != leader.candidate.node).unwrap();
+    let removed = *old.iter().find(|id| **id != leader.candidate.node).unwrap();
     let mut new = old.clone();
-    new.remove(&gone);
+    new.remove(&removed);
     new.insert(id);
     let membership = leader.consensus.shared.replica.membership();
     let nodes: BTreeMap<_, _> = membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
     let joint = Membership::new(vec![old, new], nodes).unwrap();
     let payload = openraft::EntryPayload::Blank;
     raft.append_membership(joint, payload, []).await.unwrap();
-    let dead = fleet.at(leader.candidate.node);
+    let dead = fleet.index_of(leader.candidate.node);
     fleet.kill(dead);
-    (fleet, gone)
+    (fleet, removed)
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_dies_in_a_half_done_change_has_it_finished_by_the_next() {
-    let (fleet, _) = die_in_a_change().await;
-    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.memory.go_on());
+async fn the_next_leader_completes_an_interrupted_membership_change() {
+    let (fleet, _) = kill_leader_in_joint_config().await;
+    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.tracker.resume());
     fleet.until_voters(3).await;
     assert_eq!(write(&fleet.nodes[0], "f", "v").await, Ok(vec![Reply::Integer(1)]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_finishes_a_change_that_takes_its_own_vote_hands_over() {
-    let (fleet, gone) = die_in_a_change().await;
-    let elected = &fleet.nodes[fleet.at(gone)];
-    let deadline = Instant::now() + PATIENCE;
-    while fleet.find_leader().is_none_or(|leader| leader.candidate.node != gone) {
+async fn a_leader_that_completes_its_own_removal_hands_over() {
+    let (fleet, removed) = kill_leader_in_joint_config().await;
+    let elected = &fleet.nodes[fleet.index_of(removed)];
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while fleet.find_leader().is_none_or(|leader| leader.candidate.node != removed) {
         assert!(Instant::now() < deadline, "it does not win");
         elected.consensus.shared.replica.raft().trigger().elect(true).await.unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.memory.go_on());
+    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.tracker.resume());
     fleet.until_voters(3).await;
     let has_vote = || {
         fleet.find_leader().is_some_and(|leader| {
@@ -250,7 +250,7 @@ async fn who_finishes_a_change_that_takes_its_own_vote_hands_over() {
 
 #[tokio::test(start_paused = true)]
 async fn votes_spread_over_hosts_once_a_node_on_another_has_settled() {
-    let mut fleet = Fleet::with(3, &["a", "a", "b"]).await;
+    let mut fleet = Fleet::with_hosts(3, &["a", "a", "b"]).await;
     fleet.join("c").await;
     let hosts = |fleet: &Fleet| {
         let voters = fleet.voters();
@@ -266,23 +266,23 @@ async fn votes_spread_over_hosts_once_a_node_on_another_has_settled() {
 
 /// Lets the node leave that `pick` picks, of three voters and `spares` others, while every node writes.
 async fn leave_under_load(spares: usize, pick: impl Fn(&Fleet) -> usize) {
-    let mut fleet = Fleet::with(3, &vec![""; 3 + spares]).await;
+    let mut fleet = Fleet::with_hosts(3, &vec![""; 3 + spares]).await;
     let leaver = pick(&fleet);
     let id = fleet.nodes[leaver].candidate.node;
-    let stay = fleet.nodes.iter().enumerate().filter(|(at, _)| *at != leaver);
-    let loads: Vec<_> = stay.map(|(_, node)| Load::on(node)).collect();
-    let own = Load::on(&fleet.nodes[leaver]);
+    let remaining = fleet.nodes.iter().enumerate().filter(|(index, _)| *index != leaver);
+    let loads: Vec<_> = remaining.map(|(_, node)| Load::spawn(node)).collect();
+    let leaver_load = Load::spawn(&fleet.nodes[leaver]);
     tokio::time::sleep(Duration::from_millis(300)).await;
     // Its own clients are served until it has handed over.
     fleet.nodes[leaver].consensus.hand_over().await;
-    assert!(own.end().await > 0);
-    let took = fleet.leave(leaver).await;
-    assert!(took < Duration::from_secs(1), "{took:?}");
+    assert!(leaver_load.finish().await > 0);
+    let elapsed = fleet.leave(leaver).await;
+    assert!(elapsed < Duration::from_secs(1), "{elapsed:?}");
     fleet.until_voters(if spares > 0 { 3 } else { 2 }).await;
     assert!(!fleet.voters().contains(&id));
     tokio::time::sleep(Duration::from_millis(300)).await;
     for load in loads {
-        assert!(load.end().await > 10);
+        assert!(load.finish().await > 10);
     }
     let open = fleet.nodes[0].consensus.sessions().borrow().len();
     assert_eq!(open, 2 + spares);
@@ -291,7 +291,7 @@ async fn leave_under_load(spares: usize, pick: impl Fn(&Fleet) -> usize) {
 #[tokio::test(start_paused = true)]
 async fn a_leader_leaves_under_load_without_a_failed_write() {
     for spares in [0, 1] {
-        leave_under_load(spares, |fleet| fleet.at(fleet.leader().candidate.node)).await;
+        leave_under_load(spares, |fleet| fleet.index_of(fleet.leader().candidate.node)).await;
     }
 }
 
@@ -300,7 +300,7 @@ async fn a_voter_leaves_under_load_without_a_failed_write() {
     for spares in [0, 1] {
         leave_under_load(spares, |fleet| {
             let leader = fleet.leader().candidate.node;
-            fleet.at(*fleet.voters().iter().find(|id| **id != leader).unwrap())
+            fleet.index_of(*fleet.voters().iter().find(|id| **id != leader).unwrap())
         })
         .await;
     }
@@ -316,101 +316,101 @@ async fn an_observer_leaves_under_load_without_a_failed_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_of_two_leaves_and_the_other_goes_on_whoever_leads() {
+async fn either_of_two_nodes_can_leave_without_a_failed_write() {
     for leaver_leads in [false, true] {
-        let mut fleet = Fleet::with(3, &["", ""]).await;
-        let leader = fleet.at(fleet.leader().candidate.node);
+        let mut fleet = Fleet::with_hosts(3, &["", ""]).await;
+        let leader = fleet.index_of(fleet.leader().candidate.node);
         let leaver = if leaver_leads { leader } else { 1 - leader };
-        let load = Load::on(&fleet.nodes[1 - leaver]);
-        let took = fleet.leave(leaver).await;
-        assert!(took < Duration::from_secs(1), "{took:?}");
+        let load = Load::spawn(&fleet.nodes[1 - leaver]);
+        let elapsed = fleet.leave(leaver).await;
+        assert!(elapsed < Duration::from_secs(1), "{elapsed:?}");
         fleet.until_voters(1).await;
-        assert!(load.end().await > 0);
+        assert!(load.finish().await > 0);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn all_leave_at_once_within_bounds() {
-    let fleet = Fleet::with(3, &["", "", "", "", ""]).await;
+    let fleet = Fleet::with_hosts(3, &["", "", "", "", ""]).await;
     let leave = |node: &TestNode| {
         let consensus = node.consensus.clone();
         async move {
-            let since = Instant::now();
+            let started = Instant::now();
             consensus.leave().await;
-            since.elapsed()
+            started.elapsed()
         }
     };
-    let took = join_all(fleet.nodes.iter().map(leave)).await;
-    assert!(took.iter().all(|took| *took < Duration::from_secs(3)), "{took:?}");
+    let elapsed = join_all(fleet.nodes.iter().map(leave)).await;
+    assert!(elapsed.iter().all(|elapsed| *elapsed < Duration::from_secs(3)), "{elapsed:?}");
 }
 
 /// Lets all three voters leave at once, the leader and each of the others so long after the one before, while three more nodes
 /// stay and write.
-async fn all_voters_leave(apart: Duration, is_leader_first: bool) {
-    let mut fleet = Fleet::with(3, &[""; 6]).await;
+async fn all_voters_leave(stagger: Duration, is_leader_first: bool) {
+    let mut fleet = Fleet::with_hosts(3, &[""; 6]).await;
     let (voters, leader) = (fleet.voters(), fleet.leader().candidate.node);
-    let (mut gone, stay): (Vec<_>, Vec<_>) =
+    let (mut leavers, remaining): (Vec<_>, Vec<_>) =
         fleet.nodes.drain(..).partition(|node| voters.contains(&node.candidate.node));
-    fleet.nodes = stay;
-    gone.sort_by_key(|node| (node.candidate.node == leader) != is_leader_first);
-    let loads: Vec<_> = fleet.nodes.iter().map(Load::on).collect();
+    fleet.nodes = remaining;
+    leavers.sort_by_key(|node| (node.candidate.node == leader) != is_leader_first);
+    let loads: Vec<_> = fleet.nodes.iter().map(Load::spawn).collect();
     tokio::time::sleep(Duration::from_millis(300)).await;
     let leave = |(number, node): (u32, TestNode)| async move {
-        tokio::time::sleep(apart * number).await;
-        let since = Instant::now();
+        tokio::time::sleep(stagger * number).await;
+        let started = Instant::now();
         node.consensus.leave().await;
-        let took = since.elapsed();
+        let elapsed = started.elapsed();
         node.consensus.stop().await;
         node.transport.close("leaving").await;
-        took
+        elapsed
     };
-    let took = join_all((0..).zip(gone).map(leave)).await;
-    assert!(took.iter().all(|took| *took < Duration::from_secs(3)), "{took:?}");
+    let elapsed = join_all((0..).zip(leavers).map(leave)).await;
+    assert!(elapsed.iter().all(|elapsed| *elapsed < Duration::from_secs(3)), "{elapsed:?}");
     fleet.until_voters(3).await;
     assert!(fleet.voters().is_disjoint(&voters));
     for load in loads {
-        assert!(load.end().await > 10);
+        assert!(load.finish().await > 10);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_voters_leave_at_once_and_those_who_stay_go_on() {
-    for apart in [0, 5, 50] {
+async fn observers_take_over_when_all_voters_leave_at_once() {
+    for stagger in [0, 5, 50] {
         for is_leader_first in [false, true] {
-            all_voters_leave(Duration::from_millis(apart), is_leader_first).await;
+            all_voters_leave(Duration::from_millis(stagger), is_leader_first).await;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_was_not_let_go_in_time_has_its_vote_taken_before_its_session_ends() {
-    let fleet = Fleet::with(3, &["", "", "", ""]).await;
+async fn a_voter_whose_hand_over_timed_out_is_demoted_before_its_session_ends() {
+    let fleet = Fleet::with_hosts(3, &["", "", "", ""]).await;
     let leader = fleet.leader().candidate.node;
     let leaver = *fleet.voters().iter().find(|id| **id != leader).unwrap();
-    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.memory.rest());
+    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.tracker.pause());
     let managers: Vec<_> =
         fleet.nodes.iter().map(|node| Arc::clone(&node.consensus.shared)).collect();
-    let late = tokio::spawn(async move {
+    let resume_task = tokio::spawn(async move {
         // Later than a leaver tries to hand over.
         tokio::time::sleep(Duration::from_millis(1_700)).await;
-        managers.iter().for_each(|shared| shared.voters.memory.go_on());
+        managers.iter().for_each(|shared| shared.voters.tracker.resume());
     });
-    let since = Instant::now();
-    fleet.nodes[fleet.at(leaver)].consensus.leave().await;
-    assert!(since.elapsed() < Duration::from_secs(3), "{:?}", since.elapsed());
+    let started = Instant::now();
+    fleet.nodes[fleet.index_of(leaver)].consensus.leave().await;
+    assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
     assert!(!fleet.voters().contains(&leaver), "it went with its vote");
-    late.await.unwrap();
+    resume_task.await.unwrap();
     fleet.until_voters(3).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_whose_cluster_does_not_answer_leaves_within_bounds() {
-    let mut fleet = Fleet::with(3, &["", "", ""]).await;
+async fn leaving_an_unreachable_cluster_takes_bounded_time() {
+    let mut fleet = Fleet::with_hosts(3, &["", "", ""]).await;
     let (others, last) = (fleet.nodes.drain(1..).collect::<Vec<_>>(), fleet.nodes.remove(0));
     for other in &others {
         fleet.network.isolate(other.candidate.placement.address);
     }
-    let since = Instant::now();
+    let started = Instant::now();
     last.consensus.leave().await;
-    assert!(since.elapsed() < Duration::from_secs(3), "{:?}", since.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
 }

@@ -21,17 +21,17 @@ use crate::host::Evidence;
 use crate::ids::{NodeId, Placement, SessionId};
 
 /// How long a node tries to give its lead and its vote away. Two changes of the voters and one of the leader must fit.
-const HAND_OVER_MAX: Limit = Limit { millis: 1_500, round_trips: 25 };
+const HAND_OVER_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_500, round_trips: 25 };
 /// How long it waits for its session to be ended.
-const GOODBYE_MAX: Limit = Limit { millis: 1_000, round_trips: 10 };
+const END_SESSION_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_000, round_trips: 10 };
 /// How long a leader works on letting one go before it says that it has not.
-const LET_GO_MAX: Limit = Limit { millis: 1_200, round_trips: 5 };
+const DEMOTION_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 1_200, round_trips: 5 };
 /// How long a leader that leaves waits for a node to hand over to, while there is none.
-const NOBODY_MAX: Limit = Limit { millis: 200, round_trips: 5 };
+const SUCCESSOR_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 200, round_trips: 5 };
 /// How often is looked again where nothing tells of a change.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the others may take to hear of it before the first step is taken all the same.
-const TOLD_MAX: Limit = Limit { millis: 100, round_trips: 1 };
+const ANNOUNCE_TIMEOUT: ScaledTimeout = ScaledTimeout { millis: 100, round_trips: 1 };
 /// A longer round trip stretches no limit further.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
 /// Stands for every session that a process has or still gets.
@@ -39,13 +39,13 @@ const ANY_SESSION: Option<SessionId> = Some(SessionId(u64::MAX));
 
 /// A time limit that grows with the round trip to the farthest node, which may be the one that takes over.
 #[derive(Clone, Copy)]
-struct Limit {
+struct ScaledTimeout {
     millis: u64,
     round_trips: u32,
 }
 
-impl Limit {
-    fn at(self, shared: &Voters) -> Duration {
+impl ScaledTimeout {
+    fn duration(self, shared: &Voters) -> Duration {
         let farthest = shared.replica.links.peers.farthest().min(ROUND_TRIP_MAX);
         Duration::from_millis(self.millis) + farthest * self.round_trips
     }
@@ -57,28 +57,28 @@ impl Limit {
 /// # Cancel safety
 /// Safe; what was begun goes on.
 pub(crate) async fn hand_over(shared: &Arc<Voters>) {
-    shared.memory.note_leaver(shared.replica.node, ANY_SESSION);
+    shared.tracker.record_leaver(shared.replica.node, ANY_SESSION);
     // A node without a vote tells the voters too, so that it gets none.
-    tokio::join!(tell(shared), give_vote(shared));
+    tokio::join!(announce_leave(shared), resign(shared));
 }
 
-async fn give_vote(shared: &Voters) {
-    let begun = Instant::now();
-    let until = || begun + HAND_OVER_MAX.at(shared);
+async fn resign(shared: &Voters) {
+    let started = Instant::now();
+    let deadline = || started + HAND_OVER_TIMEOUT.duration(shared);
     let mut metrics = shared.replica.raft().server_metrics();
-    let mut nobody = Nobody::default();
-    while shared.replica.voters().contains(&shared.replica.node) && Instant::now() < until() {
+    let mut successor_wait = SuccessorWait::default();
+    while shared.replica.voters().contains(&shared.replica.node) && Instant::now() < deadline() {
         if shared.replica.is_leader() {
-            if nobody.takes_over(shared) || shared.is_alone() {
+            if successor_wait.has_expired(shared) || shared.is_alone() {
                 break;
             }
-        } else if shared.ask_to_go(false, until()).await {
-            shared.is_let_go.store(true, Ordering::SeqCst);
+        } else if shared.request_leave(false, deadline()).await {
+            shared.is_leave_confirmed.store(true, Ordering::SeqCst);
             break;
         }
-        if let Ok(Err(_)) = timeout(LOOK, metrics.changed()).await {
+        if let Ok(Err(_)) = timeout(POLL_INTERVAL, metrics.changed()).await {
             // The engine has stopped; another may take its place.
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             metrics = shared.replica.raft().server_metrics();
         }
     }
@@ -86,7 +86,7 @@ async fn give_vote(shared: &Voters) {
 
 /// Waits until the other processes of this host that take part have ended and neither vote nor have a session, and this node has a
 /// leader: a node that is to be the last one has all that they answered then. Comes back after `most` at the latest.
-pub(crate) async fn outlast(shared: &Voters, most: Duration) {
+pub(crate) async fn wait_until_last(shared: &Voters, max_wait: Duration) {
     let others = || {
         let sessions = shared.replica.state.sessions().borrow().clone();
         let with_session = sessions.into_values().map(|peer| peer.node);
@@ -95,19 +95,19 @@ pub(crate) async fn outlast(shared: &Voters, most: Duration) {
         all.collect::<BTreeSet<_>>()
     };
     let evidence = |node: &NodeId| shared.replica.links.host.evidence(*node);
-    let at_first = others();
+    let initial_peers = others();
     let is_done = || {
         // Those whose session has ended, now or before this began, still wait for this node's answer.
         let mut leaving = shared.leavers();
         leaving.remove(&shared.replica.node);
-        let lives = |node: &NodeId| matches!(evidence(node), Evidence::Alive);
-        let lives = at_first.iter().any(lives) || leaving.iter().any(lives);
-        let counts = others().iter().any(|node| !matches!(evidence(node), Evidence::Unknown));
-        !lives && !counts && shared.observers.leader().is_some()
+        let is_alive = |node: &NodeId| matches!(evidence(node), Evidence::Alive);
+        let any_alive = initial_peers.iter().any(is_alive) || leaving.iter().any(is_alive);
+        let any_member = others().iter().any(|node| !matches!(evidence(node), Evidence::Unknown));
+        !any_alive && !any_member && shared.observers.leader().is_some()
     };
-    let until = Instant::now() + most;
-    while !is_done() && Instant::now() < until {
-        sleep(LOOK).await;
+    let deadline = Instant::now() + max_wait;
+    while !is_done() && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -116,66 +116,66 @@ pub(crate) async fn outlast(shared: &Voters, most: Duration) {
 pub(crate) async fn leave(shared: &Arc<Voters>) {
     shared.replica.state.pending.retire();
     hand_over(shared).await;
-    let goodbye_max = GOODBYE_MAX.at(shared);
+    let end_timeout = END_SESSION_TIMEOUT.duration(shared);
     // What clients have confirmed would go back with the session.
-    let until = Instant::now() + goodbye_max / 4;
-    while !shared.replica.state.pending.receipts.is_settled() && Instant::now() < until {
-        sleep(LOOK).await;
+    let deadline = Instant::now() + end_timeout / 4;
+    while !shared.replica.state.pending.receipts.is_settled() && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
     }
     let Some(session) = shared.replica.state.pending.known_session() else {
         // Its session may be open although it has not heard so, and the leader may have given it a vote.
-        shared.ask_to_go(false, Instant::now() + goodbye_max).await;
+        shared.request_leave(false, Instant::now() + end_timeout).await;
         return;
     };
     if shared.replica.is_leader() {
         // No node took over. What the session holds ends with it, in case a node joins later.
-        let ended = shared.requests.propose(Action::Expire { session });
-        let _ended = timeout(goodbye_max / 4, ended).await.is_ok();
+        let expire = shared.requests.propose(Action::Expire { session });
+        let _ended = timeout(end_timeout / 4, expire).await.is_ok();
         return;
     }
-    let until = Instant::now() + goodbye_max;
-    while Instant::now() < until {
-        if shared.ask_to_go(true, until).await {
-            return shared.is_let_go.store(true, Ordering::SeqCst);
+    let deadline = Instant::now() + end_timeout;
+    while Instant::now() < deadline {
+        if shared.request_leave(true, deadline).await {
+            return shared.is_leave_confirmed.store(true, Ordering::SeqCst);
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     tracing::warn!("leaving without a word from the leader; the session ends by itself");
 }
 
 /// Tells all voters that this node leaves, so that none of them hands leadership to it.
-async fn tell(shared: &Voters) {
+async fn announce_leave(shared: &Voters) {
     let membership = shared.replica.membership();
-    let tell = |(node, placement): (&NodeId, &Placement)| {
+    let notify = |(node, placement): (&NodeId, &Placement)| {
         let peer = shared.replica.links.peer(*node, placement);
         async move {
             shared
                 .replica
                 .links
-                .call(&peer, &shared.goodbye(false), TOLD_MAX.at(shared))
+                .call(&peer, &shared.leave_call(false), ANNOUNCE_TIMEOUT.duration(shared))
                 .await
                 .is_ok()
         }
     };
     let others = membership.nodes().filter(|(node, _)| **node != shared.replica.node);
-    futures_util::future::join_all(others.map(tell)).await;
+    futures_util::future::join_all(others.map(notify)).await;
 }
 
 /// For how long a leader has seen no node that could take over.
 #[derive(Default)]
-struct Nobody {
+struct SuccessorWait {
     since: Option<Instant>,
 }
 
-impl Nobody {
+impl SuccessorWait {
     /// Tells whether a successor has been missing for so long that none will come. Is to be asked
     /// again and again.
-    fn takes_over(&mut self, shared: &Voters) -> bool {
-        if shared.plan().is_none_or(|plan| plan.step != Step::Rest) {
+    fn has_expired(&mut self, shared: &Voters) -> bool {
+        if shared.plan().is_none_or(|plan| plan.step != Step::Idle) {
             self.since = None;
             return false;
         }
-        self.since.get_or_insert_with(Instant::now).elapsed() > NOBODY_MAX.at(shared)
+        self.since.get_or_insert_with(Instant::now).elapsed() > SUCCESSOR_TIMEOUT.duration(shared)
     }
 }
 
@@ -189,85 +189,85 @@ impl Voters {
     }
 
     /// Tells whether every voter and every node with a session is among these.
-    fn are_all(&self, nodes: &BTreeSet<NodeId>) -> bool {
+    fn is_whole_cluster(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let sessions = self.replica.state.sessions();
         let have_sessions = sessions.borrow().values().all(|peer| nodes.contains(&peer.node));
         have_sessions && self.replica.voters().is_subset(nodes)
     }
 
     /// The call that says that this node leaves. Only a node with a data folder can come back under its id, with a later session.
-    fn goodbye(&self, is_end: bool) -> Call {
-        let is_for_good = !is_end && !self.replica.log.is_durable();
-        let known = self.replica.state.pending.known_session();
-        let session = if is_for_good { ANY_SESSION } else { known };
+    fn leave_call(&self, is_end: bool) -> Call {
+        let is_permanent = !is_end && !self.replica.log.is_durable();
+        let current = self.replica.state.pending.known_session();
+        let session = if is_permanent { ANY_SESSION } else { current };
         Call::Leave { node: self.replica.node, session, is_end }
     }
 
     /// Asks the leader to let this node go, or to end its session; tells whether it did.
-    async fn ask_to_go(&self, is_end: bool, until: Instant) -> bool {
+    async fn request_leave(&self, is_end: bool, deadline: Instant) -> bool {
         let Some((leader, placement)) =
             self.observers.leader().filter(|(id, _)| *id != self.replica.node)
         else {
             return false;
         };
         let peer = self.replica.links.peer(leader, &placement);
-        let call = self.goodbye(is_end);
-        let most = until.saturating_duration_since(Instant::now());
+        let call = self.leave_call(is_end);
+        let max_wait = deadline.saturating_duration_since(Instant::now());
         tokio::select! {
-            answer = self.replica.links.call(&peer, &call, most) => matches!(answer, Ok(Answer::Done)),
+            answer = self.replica.links.call(&peer, &call, max_wait) => matches!(answer, Ok(Answer::Done)),
             // Another leader was found while this one did not answer.
-            () = self.observers.other_leader(leader) => false,
+            () = self.observers.leader_changed(leader) => false,
         }
     }
 }
 
 /// Answers a node that leaves with this session. First it asks for its vote to be given to others, at the end for the
 /// session's end.
-pub(crate) async fn let_go(
+pub(crate) async fn handle_leave(
     shared: &Voters,
     node: NodeId,
     session: Option<SessionId>,
     is_end: bool,
 ) -> Answer {
     // It may not have heard of its own session yet.
-    let open = || {
+    let open_session = || {
         let sessions = shared.replica.state.sessions();
         sessions.borrow().iter().find(|(_, peer)| peer.node == node).map(|(session, _)| *session)
     };
-    shared.memory.note_leaver(node, session.or_else(open));
+    shared.tracker.record_leaver(node, session.or_else(open_session));
     if !shared.replica.is_leader() || node == shared.replica.node {
         return Answer::NotLeader { leader: shared.observers.leader() };
     }
     let Some(session) = session.filter(|_| is_end) else {
-        return take_vote(shared, node, LET_GO_MAX.at(shared)).await;
+        return wait_for_demotion(shared, node, DEMOTION_TIMEOUT.duration(shared)).await;
     };
     // One that has not been let go goes with its vote, which those who stay may need: this is the last time to move it.
-    let taken = take_vote(shared, node, GOODBYE_MAX.at(shared) / 2).await;
-    if matches!(taken, Answer::NotLeader { .. }) {
-        return taken;
+    let reply = wait_for_demotion(shared, node, END_SESSION_TIMEOUT.duration(shared) / 2).await;
+    if matches!(reply, Answer::NotLeader { .. }) {
+        return reply;
     }
     shared.requests.propose(Action::Expire { session }).await
 }
 
 /// Waits until a node that leaves has no vote any more, or needs not to be waited for.
-async fn take_vote(shared: &Voters, node: NodeId, most: Duration) -> Answer {
+async fn wait_for_demotion(shared: &Voters, node: NodeId, max_wait: Duration) -> Answer {
     let mut metrics = shared.replica.raft().metrics();
-    let until = Instant::now() + most;
-    let mut nobody = Nobody::default();
+    let deadline = Instant::now() + max_wait;
+    let mut successor_wait = SuccessorWait::default();
     loop {
         {
             let metrics = metrics.borrow_watched();
             let voters =
                 |membership: &StoredMembership| membership.voter_ids().collect::<BTreeSet<_>>();
-            let votes = voters(&metrics.committed_membership_config).contains(&node)
+            let is_voter = voters(&metrics.committed_membership_config).contains(&node)
                 || voters(&metrics.membership_config).contains(&node);
-            if !votes {
+            if !is_voter {
                 return Answer::Done;
             }
         }
         let leavers = shared.leavers();
-        if shared.are_all(&leavers)
-            || shared.replica.voters().is_subset(&leavers) && nobody.takes_over(shared)
+        if shared.is_whole_cluster(&leavers)
+            || shared.replica.voters().is_subset(&leavers) && successor_wait.has_expired(shared)
         {
             // All go, so that nothing is left to be kept up; or those who stay cannot take over.
             return Answer::Done;
@@ -275,12 +275,12 @@ async fn take_vote(shared: &Voters, node: NodeId, most: Duration) -> Answer {
         if !shared.replica.is_leader() {
             return Answer::NotLeader { leader: shared.observers.leader() };
         }
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             let reason = shared.plan().map_or_else(String::new, |decision| decision.reason);
             return Answer::Refused { reason };
         }
-        let soon = (Instant::now() + LOOK).min(until);
-        if let Ok(Err(_)) = timeout_at(soon, metrics.changed()).await {
+        let next_poll = (Instant::now() + POLL_INTERVAL).min(deadline);
+        if let Ok(Err(_)) = timeout_at(next_poll, metrics.changed()).await {
             // This engine has stopped, and decides nothing any more.
             return Answer::NotLeader { leader: None };
         }

@@ -6,7 +6,7 @@
 
 pub(super) mod leave;
 pub(super) mod manager;
-pub(super) mod memory;
+pub(super) mod observation;
 pub(super) mod plan;
 pub(super) mod shared;
-pub(super) mod sight;
+pub(super) mod tracker;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::memory::VoterMemory;
+use super::tracker::VoterTracker;
 use crate::consensus::observers::shared::Observers;
 use crate::consensus::replica::shared::Replica;
 use crate::consensus::requests::shared::Requests;
@@ -19,9 +19,9 @@ pub(crate) struct Voters {
     pub(crate) replica: Arc<Replica>,
     pub(crate) observers: Arc<Observers>,
     pub(crate) requests: Arc<Requests>,
-    pub(crate) memory: VoterMemory,
+    pub(crate) tracker: VoterTracker,
     /// The others go on without this node, which is leaving.
-    pub(crate) is_let_go: AtomicBool,
+    pub(crate) is_leave_confirmed: AtomicBool,
 }
 
 impl Voters {
@@ -30,25 +30,25 @@ impl Voters {
             replica: Arc::clone(&requests.replica),
             observers: Arc::clone(&requests.observers),
             requests,
-            memory: VoterMemory::default(),
-            is_let_go: AtomicBool::new(false),
+            tracker: VoterTracker::default(),
+            is_leave_confirmed: AtomicBool::new(false),
         }
     }
 
     /// Who is known to leave, those not counted that have left and come back since.
     pub(crate) fn leavers(&self) -> BTreeSet<NodeId> {
         let sessions = self.replica.state.sessions().borrow().clone();
-        self.memory.leavers(&sessions)
+        self.tracker.leavers(&sessions)
     }
 
     /// Tells whether a node is proven dead and can never come back: its place can be given away at once.
     pub(crate) fn is_gone(&self, node: NodeId) -> bool {
-        let here = self.replica.links.host.evidence(node);
-        here == Evidence::Dead { is_durable: false } || self.memory.is_gone(node)
+        let evidence = self.replica.links.host.evidence(node);
+        evidence == Evidence::Dead { is_durable: false } || self.tracker.is_reported_dead(node)
     }
 
     /// Tells whether the others go on without this node: a leader has said so, and it has no vote.
-    pub(crate) fn is_let_go(&self) -> bool {
-        self.is_let_go.load(Ordering::SeqCst) && !self.replica.votes()
+    pub(crate) fn is_leave_confirmed(&self) -> bool {
+        self.is_leave_confirmed.load(Ordering::SeqCst) && !self.replica.votes()
     }
 }

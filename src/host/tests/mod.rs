@@ -15,7 +15,7 @@ fn node(number: u64) -> NodeId {
 const DEAD: Evidence = Evidence::Dead { is_durable: false };
 
 #[track_caller]
-fn check_life_and_death(place: &Place) {
+fn check_liveness(place: &Place) {
     let one = place.hold(node(1), false).unwrap();
     let two = place.hold(node(2), true).unwrap();
     assert_eq!((one.evidence(node(2)), two.evidence(node(1))), (Evidence::Alive, Evidence::Alive));
@@ -26,9 +26,9 @@ fn check_life_and_death(place: &Place) {
     drop(two);
     assert!(!place.is_held(node(2)).unwrap());
     assert_eq!(one.evidence(node(2)), Evidence::Dead { is_durable: true });
-    let again = place.hold(node(2), true).unwrap();
+    let restarted = place.hold(node(2), true).unwrap();
     assert_eq!(one.evidence(node(2)), Evidence::Alive, "the same id, another process");
-    again.release(false);
+    restarted.release(false);
     assert_eq!(one.evidence(node(2)), Evidence::Dead { is_durable: true });
     let three = place.hold(node(3), false).unwrap();
     three.release(true);
@@ -38,27 +38,27 @@ fn check_life_and_death(place: &Place) {
 }
 
 #[test]
-fn life_and_death_are_seen_by_files_and_in_memory_alike() {
+fn file_and_memory_locks_report_the_same_liveness() {
     let folder = tempfile::tempdir().unwrap();
-    check_life_and_death(&Place::Folder(folder.path().join("locks")));
-    check_life_and_death(&Place::Memory(MemoryHost::default()));
+    check_liveness(&Place::Folder(folder.path().join("locks")));
+    check_liveness(&Place::Memory(MemoryHost::default()));
 }
 
 #[test]
-fn nowhere_knows_nothing() {
+fn without_locks_every_node_is_unknown() {
     let host = Place::Nowhere.hold(node(1), false).unwrap();
     assert_eq!(host.evidence(node(1)), Evidence::Unknown);
 }
 
 #[test]
-fn many_judges_do_not_take_each_other_for_the_living() {
+fn concurrent_probes_do_not_make_a_dead_node_look_alive() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::Folder(folder.path().join("locks"));
-    let judge = place.hold(node(1), false).unwrap();
+    let prober = place.hold(node(1), false).unwrap();
     drop(place.hold(node(2), false).unwrap());
     std::thread::scope(|scope| {
         for _ in 0..4 {
-            scope.spawn(|| (0..500).for_each(|_| assert_eq!(judge.evidence(node(2)), DEAD)));
+            scope.spawn(|| (0..500).for_each(|_| assert_eq!(prober.evidence(node(2)), DEAD)));
         }
     });
 }
@@ -67,7 +67,7 @@ fn many_judges_do_not_take_each_other_for_the_living() {
 fn a_start_is_never_taken_for_a_death() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::Folder(folder.path().join("locks"));
-    let judge = place.hold(node(1), false).unwrap();
+    let prober = place.hold(node(1), false).unwrap();
     std::thread::scope(|scope| {
         let starts = scope.spawn(|| {
             let starts = (2..300).map(|number| place.hold(node(number), false).unwrap());
@@ -75,20 +75,20 @@ fn a_start_is_never_taken_for_a_death() {
         });
         while !starts.is_finished() {
             for number in 2..300 {
-                assert!(!matches!(judge.evidence(node(number)), Evidence::Dead { .. }));
+                assert!(!matches!(prober.evidence(node(number)), Evidence::Dead { .. }));
             }
         }
     });
 }
 
-fn formation(draw: u64) -> FormationId {
-    FormationId::first(draw)
+fn formation(nonce: u64) -> FormationId {
+    FormationId::first(nonce)
 }
 
 #[track_caller]
 fn check_claims(place: &Place) {
     let hold = |number| place.hold(node(number), false).unwrap();
-    let (one, two, kept) = (hold(1), hold(2), place.hold(node(3), true).unwrap());
+    let (one, two, durable) = (hold(1), hold(2), place.hold(node(3), true).unwrap());
     assert!(one.is_in_memory(node(2)) && !one.is_in_memory(node(3)) && !one.is_in_memory(node(9)));
     let (over, next) = (formation(7), formation(7).next(8));
     assert_eq!(one.claim_over(over).unwrap(), None);
@@ -103,7 +103,7 @@ fn check_claims(place: &Place) {
     one.share().unwrap();
     one.share().unwrap();
     assert_eq!(two.claim_over(over).unwrap(), Some(Claim { is_shared: true, ..claim }));
-    kept.settle(over);
+    durable.settle(over);
     assert!(one.claim_over(over).unwrap().is_some(), "it was not made against that one");
     two.settle(over);
     assert_eq!(one.claim_over(over).unwrap(), None);
@@ -111,11 +111,11 @@ fn check_claims(place: &Place) {
     two.release(true);
     assert_eq!(one.evidence(node(2)), DEAD);
     one.release(true);
-    assert_eq!(kept.evidence(node(1)), Evidence::Unknown);
+    assert_eq!(durable.evidence(node(1)), Evidence::Unknown);
 }
 
 #[test]
-fn of_each_formation_there_is_one_claim_by_files_and_in_memory_alike() {
+fn a_formation_can_be_claimed_only_once() {
     let folder = tempfile::tempdir().unwrap();
     check_claims(&Place::Folder(folder.path().join("locks")));
     check_claims(&Place::Memory(MemoryHost::default()));
@@ -124,27 +124,28 @@ fn of_each_formation_there_is_one_claim_by_files_and_in_memory_alike() {
 }
 
 #[test]
-fn of_many_that_claim_at_once_one_succeeds_and_all_read_the_same() {
+fn concurrent_claimants_agree_on_one_winner() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::Folder(folder.path().join("locks"));
     let hosts: Vec<_> = (1..=8).map(|n| place.hold(node(n), false).unwrap()).collect();
     for round in 1..=100 {
         let over = formation(round);
-        let claim = |(host, draw): (&Host, u64)| {
-            let is_made = host.claim(over, over.next(draw), node(9)).unwrap();
-            (is_made, host.claim_over(over).unwrap().unwrap())
+        let claim = |(host, nonce): (&Host, u64)| {
+            let has_won = host.claim(over, over.next(nonce), node(9)).unwrap();
+            (has_won, host.claim_over(over).unwrap().unwrap())
         };
-        let ended: Vec<_> = std::thread::scope(|scope| {
-            let all = hosts.iter().zip(1..).map(|one| scope.spawn(move || claim(one)));
-            all.collect::<Vec<_>>().into_iter().map(|one| one.join().unwrap()).collect()
+        let outcomes: Vec<_> = std::thread::scope(|scope| {
+            let threads =
+                hosts.iter().zip(1..).map(|claimant| scope.spawn(move || claim(claimant)));
+            threads.collect::<Vec<_>>().into_iter().map(|thread| thread.join().unwrap()).collect()
         });
-        assert_eq!(ended.iter().filter(|(is_made, _)| *is_made).count(), 1);
-        assert!(ended.iter().all(|(_, claim)| *claim == ended[0].1), "{ended:?}");
+        assert_eq!(outcomes.iter().filter(|(has_won, _)| *has_won).count(), 1);
+        assert!(outcomes.iter().all(|(_, claim)| *claim == outcomes[0].1), "{outcomes:?}");
     }
 }
 
 #[test]
-fn a_claim_stays_as_long_as_the_process_lives_that_must_find_it() {
+fn a_claim_is_kept_while_the_excluded_process_is_alive() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::Folder(folder.path().join("locks"));
     let (one, two) = (place.hold(node(1), false).unwrap(), place.hold(node(2), false).unwrap());
@@ -152,23 +153,23 @@ fn a_claim_stays_as_long_as_the_process_lives_that_must_find_it() {
     one.claim(over, over.next(8), node(2)).unwrap();
     let path = folder.path().join(format!("locks/{over}.claim"));
     let before = fs::read(&path).unwrap();
-    let look = || drop(place.hold(node(9), false).unwrap());
-    age(&path, 100);
-    look();
+    let sweep = || drop(place.hold(node(9), false).unwrap());
+    backdate(&path, 100);
+    sweep();
     let old = fs::metadata(&path).unwrap().modified().unwrap();
     one.renew();
     assert!(fs::metadata(&path).unwrap().modified().unwrap() > old, "for sweepers it is young");
     assert_eq!(fs::read(&path).unwrap(), before);
     drop(two);
-    look();
+    sweep();
     assert!(path.exists(), "it may have died a moment ago");
-    age(&path, 25);
-    look();
+    backdate(&path, 25);
+    sweep();
     assert!(!path.exists());
 }
 
 #[test]
-fn what_is_no_claim_is_told_and_takes_no_place_for_ever() {
+fn an_invalid_claim_file_is_reported_and_eventually_removed() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::Folder(folder.path().join("locks"));
     let one = place.hold(node(1), false).unwrap();
@@ -176,69 +177,69 @@ fn what_is_no_claim_is_told_and_takes_no_place_for_ever() {
     let path = folder.path().join(format!("locks/{over}.claim"));
     for text in ["", "nonsense", "quorate 1\nnext x\nby y\nother z\n", "quorate 2\n"] {
         fs::write(&path, text).unwrap();
-        let told = one.claim_over(over).unwrap_err().to_string();
-        assert!(told.contains("is not a claim"), "{told}");
+        let error = one.claim_over(over).unwrap_err().to_string();
+        assert!(error.contains("is not a claim"), "{error}");
         assert!(!one.claim(over, over.next(8), node(2)).unwrap());
     }
-    age(&path, 25);
+    backdate(&path, 25);
     drop(place.hold(node(9), false).unwrap());
     assert!(!path.exists());
 }
 
-fn age(path: &Path, hours: u64) {
+fn backdate(path: &Path, hours: u64) {
     let file = File::options().append(true).open(path).unwrap();
     let modified = file.metadata().unwrap().modified().unwrap();
     file.set_modified(modified - Duration::from_secs(hours * 3600)).unwrap();
 }
 
 #[test]
-fn the_long_dead_are_cleared_away_a_day_after_they_were_found() {
+fn a_lock_file_is_removed_a_day_after_it_is_marked_dead() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::Folder(folder.path().join("locks"));
-    let living = place.hold(node(1), false).unwrap();
+    let live_host = place.hold(node(1), false).unwrap();
     drop(place.hold(node(2), false).unwrap());
     let file = |number| folder.path().join(format!("locks/{}.lock", node(number)));
-    let look = || drop(place.hold(node(9), false).unwrap());
-    age(&file(1), 100);
-    age(&file(2), 100);
-    look();
-    assert_eq!(living.evidence(node(2)), DEAD, "it may have died a moment ago");
-    look();
-    assert_eq!(living.evidence(node(2)), DEAD);
-    age(&file(2), 25);
-    look();
-    assert_eq!(living.evidence(node(2)), Evidence::Unknown);
-    assert_eq!(living.evidence(node(1)), Evidence::Alive);
+    let sweep = || drop(place.hold(node(9), false).unwrap());
+    backdate(&file(1), 100);
+    backdate(&file(2), 100);
+    sweep();
+    assert_eq!(live_host.evidence(node(2)), DEAD, "it may have died a moment ago");
+    sweep();
+    assert_eq!(live_host.evidence(node(2)), DEAD);
+    backdate(&file(2), 25);
+    sweep();
+    assert_eq!(live_host.evidence(node(2)), Evidence::Unknown);
+    assert_eq!(live_host.evidence(node(1)), Evidence::Alive);
 }
 
 #[test]
-fn a_living_process_keeps_its_file_young() {
+fn renew_updates_only_the_modification_time() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::Folder(folder.path().join("locks"));
-    let (judge, living) =
+    let (prober, live_host) =
         (place.hold(node(1), false).unwrap(), place.hold(node(2), false).unwrap());
     let path = folder.path().join(format!("locks/{}.lock", node(2)));
     let before = fs::read(&path).unwrap();
-    age(&path, 100);
+    backdate(&path, 100);
     let old = fs::metadata(&path).unwrap().modified().unwrap();
-    living.renew();
+    live_host.renew();
     assert!(fs::metadata(&path).unwrap().modified().unwrap() > old);
-    assert_eq!((fs::read(&path).unwrap(), judge.evidence(node(2))), (before, Evidence::Alive));
-    drop(living);
-    assert_eq!(judge.evidence(node(2)), DEAD);
+    assert_eq!((fs::read(&path).unwrap(), prober.evidence(node(2))), (before, Evidence::Alive));
+    drop(live_host);
+    assert_eq!(prober.evidence(node(2)), DEAD);
 }
 
 #[test]
-fn a_file_of_another_boot_or_of_nonsense_proves_nothing() {
+fn an_invalid_file_or_one_from_another_boot_proves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::Folder(folder.path().join("locks"));
-    let judge = place.hold(node(1), false).unwrap();
+    let prober = place.hold(node(1), false).unwrap();
     let write = |text: &str| {
         fs::write(folder.path().join(format!("locks/{}.lock", node(2))), text).unwrap();
     };
     for text in ["", "quorate 1\nboot another\ndurable no\n", "nonsense", "quorate 2\n"] {
         write(text);
-        assert_eq!(judge.evidence(node(2)), Evidence::Unknown, "{text:?}");
+        assert_eq!(prober.evidence(node(2)), Evidence::Unknown, "{text:?}");
     }
 }
 
@@ -250,29 +251,30 @@ fn a_folder_that_others_can_change_is_refused() {
     let shared = folder.path().join("shared");
     fs::create_dir(&shared).unwrap();
     fs::set_permissions(&shared, fs::Permissions::from_mode(0o777)).unwrap();
-    let refused = Place::Folder(shared).hold(node(1), false).unwrap_err();
-    assert!(refused.to_string().contains("can be changed by other users"), "{refused}");
+    let error = Place::Folder(shared).hold(node(1), false).unwrap_err();
+    assert!(error.to_string().contains("can be changed by other users"), "{error}");
     let link = folder.path().join("link");
     std::os::unix::fs::symlink("/tmp", &link).unwrap();
-    let refused = Place::Folder(link).hold(node(1), false).unwrap_err();
-    assert!(refused.to_string().contains("is no folder"), "{refused}");
-    let made = folder.path().join("made");
-    let _held = Place::Folder(made.clone()).hold(node(1), false).unwrap();
-    assert_eq!(fs::metadata(made).unwrap().permissions().mode() & 0o777, 0o700);
+    let error = Place::Folder(link).hold(node(1), false).unwrap_err();
+    assert!(error.to_string().contains("is no folder"), "{error}");
+    let created = folder.path().join("made");
+    let _lock = Place::Folder(created.clone()).hold(node(1), false).unwrap();
+    assert_eq!(fs::metadata(created).unwrap().permissions().mode() & 0o777, 0o700);
 }
 
 #[test]
-fn a_void_lock_proves_nothing_until_its_node_is_back_and_a_held_one_stays() {
-    let outer = tempfile::tempdir().unwrap();
-    for place in [Place::Folder(outer.path().join("locks")), Place::Memory(MemoryHost::default())] {
-        let (own, other) = (NodeId::from_random(1), NodeId::from_random(2));
-        let host = place.hold(own, true).unwrap();
+fn invalidation_affects_only_a_released_lock() {
+    let parent = tempfile::tempdir().unwrap();
+    for place in [Place::Folder(parent.path().join("locks")), Place::Memory(MemoryHost::default())]
+    {
+        let (local, other) = (NodeId::from_random(1), NodeId::from_random(2));
+        let host = place.hold(local, true).unwrap();
         for _ in 0..2 {
-            let held = place.hold(other, true).unwrap();
-            host.void(other).unwrap();
-            held.release(false);
+            let lock = place.hold(other, true).unwrap();
+            host.invalidate(other).unwrap();
+            lock.release(false);
             assert_eq!(host.evidence(other), Evidence::Dead { is_durable: true });
-            host.void(other).unwrap();
+            host.invalidate(other).unwrap();
             assert_eq!(host.evidence(other), Evidence::Unknown);
         }
     }

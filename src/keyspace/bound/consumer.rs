@@ -34,7 +34,7 @@ impl Writer<'_> {
     /// A client has just read as this consumer. The consumer is now bound to that read's owner, if
     /// it has one.
     pub(crate) fn bind_consumer(&mut self, key: &Bytes, group: &Bytes, consumer: &Bytes) {
-        if !self.is_plain() {
+        if !self.can_skip_stakes() {
             self.bind_value(key, Some(&element(group, consumer)));
         }
     }

@@ -9,18 +9,18 @@
 //! also removes its stakes. [`Keyspace::take`] and [`Writer::put`] do so for a whole key.
 
 pub(super) mod consumer;
+pub(super) mod released;
 pub(super) mod stakes;
-pub(super) mod taken;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use self::stakes::{Part, Spot, Stake, Stakes};
+use self::stakes::{OwnedPart, Stake, Stakes, ValuePath};
 use super::collections::text::Text;
 use super::expiry::deadline::Deadline;
-use super::records::access::{Change, Missing, Reader, Writer};
+use super::records::access::{Change, IfMissing, Reader, Writer};
 use super::records::value::{Hash, Set, Value};
 use super::sorted_sets::members::SortedSet;
 use super::{Effects, Keyspace, Left, Owner, Taken, TakenWhat};
@@ -35,19 +35,19 @@ impl Keyspace {
     pub fn bound_by(&self, session: SessionId) -> Vec<(Owner, Vec<Taken>)> {
         let owners = self.bound.owners_of(session);
         let owned = owners.map(|owner| {
-            let spots = self.bound.of(owner).into_iter().flatten();
-            (owner, spots.filter_map(|spot| self.told(owner, spot)).collect::<Vec<_>>())
+            let paths = self.bound.for_owner(owner).into_iter().flatten();
+            (owner, paths.filter_map(|path| self.describe_stake(owner, path)).collect::<Vec<_>>())
         });
-        owned.filter(|(_, taken)| !taken.is_empty()).collect()
+        owned.filter(|(_, items)| !items.is_empty()).collect()
     }
 
     /// How much each session has bound; sessions with nothing are left out. Cost: O(owners).
     #[must_use]
     pub fn bound_counts(&self) -> BTreeMap<SessionId, usize> {
         let mut counts = BTreeMap::new();
-        for (owner, spots) in self.bound.owners() {
+        for (owner, paths) in self.bound.owners() {
             let count: &mut usize = counts.entry(owner.session).or_default();
-            *count = count.saturating_add(spots.len());
+            *count = count.saturating_add(paths.len());
         }
         counts
     }
@@ -56,7 +56,7 @@ impl Keyspace {
     /// O(what is bound of the key).
     #[must_use]
     pub fn owners(&self, database: u8, key: &[u8]) -> Vec<(Option<Bytes>, Vec<Owner>)> {
-        let stakes = self.bound.behind(database, key).into_iter().flatten();
+        let stakes = self.bound.for_key(database, key).into_iter().flatten();
         stakes.map(|(element, stake)| (element.clone(), stake.owners().collect())).collect()
     }
 
@@ -71,30 +71,30 @@ impl Keyspace {
         for owner in owners {
             self.release(owner, effects);
         }
-        self.note_taken(effects, first);
+        self.emit_released(effects, first);
     }
 
     /// Notes what happened to keys when what stands in `effects` from `first` on was taken.
-    fn note_taken(&mut self, effects: &Effects, first: usize) {
+    fn emit_released(&mut self, effects: &Effects, first: usize) {
         let owners = effects.taken.get(first..).unwrap_or_default();
-        self.notifications.note_taken(owners.iter().flat_map(|(_, taken)| taken));
+        self.notifications.emit_released(owners.iter().flat_map(|(_, items)| items));
     }
 
     /// Removes all that is bound to one owner; gives how much it was.
     fn release(&mut self, owner: Owner, effects: &mut Effects) -> usize {
-        let spots: Vec<_> = self.bound.of(owner).into_iter().flatten().cloned().collect();
-        let mut taken = Vec::with_capacity(spots.len());
-        for spot in spots {
-            let told = self.told(owner, &spot);
-            let Some(part) = self.bound.leave(&spot, owner) else {
+        let paths: Vec<_> = self.bound.for_owner(owner).into_iter().flatten().cloned().collect();
+        let mut items = Vec::with_capacity(paths.len());
+        for path in paths {
+            let item = self.describe_stake(owner, &path);
+            let Some(part) = self.bound.remove_owner(&path, owner) else {
                 continue;
             };
-            let left = self.writer(spot.database).take_part(&spot, part);
-            taken.extend(told.map(|told| Taken { left, ..told }));
+            let left = self.writer(path.database).remove_part(&path, part);
+            items.extend(item.map(|item| Taken { left, ..item }));
         }
-        let count = taken.len();
+        let count = items.len();
         if count > 0 {
-            effects.taken.push((owner, taken));
+            effects.taken.push((owner, items));
         }
         count
     }
@@ -105,10 +105,10 @@ impl Keyspace {
     }
 
     /// One owner's part of a value as it is told, unless its key is due.
-    fn told(&self, owner: Owner, spot: &Spot) -> Option<Taken> {
-        let Spot { database, key, element } = spot;
+    fn describe_stake(&self, owner: Owner, path: &ValuePath) -> Option<Taken> {
+        let ValuePath { database, key, element } = path;
         let record = self.live(*database, key)?;
-        let what = match (self.bound.get(spot)?, &record.value, element.clone()) {
+        let what = match (self.bound.get(path)?, &record.value, element.clone()) {
             (Stake::Owned(_), Value::String(value), None) => {
                 let deadline = record.deadline().map(|at| self.clocks().instant(at));
                 TakenWhat::Key { value: value.bytes(), deadline }
@@ -147,48 +147,50 @@ impl Writer<'_> {
             BoundCommand::Release { client } => {
                 let owner = self.session.map(|session| Owner { session, client: *client });
                 let first = effects.taken.len();
-                self.keyspace.release_held(|held| Some(*held) == owner);
+                self.keyspace.release_held(|holder| Some(*holder) == owner);
                 let count = owner.map_or(0, |owner| self.keyspace.release(owner, effects));
-                self.keyspace.note_taken(effects, first);
+                self.keyspace.emit_released(effects, first);
                 Ok(Reply::count(count))
             }
-            BoundCommand::SetField { key, field, value } => self.hash_set_own(key, field, value),
+            BoundCommand::SetField { key, field, value } => {
+                self.hash_set_unless_foreign(key, field, value)
+            }
             BoundCommand::Exchange { key, fields } => self.hash_exchange(key, fields),
         }
     }
 
     /// Tells whether a write need not think of stakes: it binds nothing and nothing is bound.
-    pub(super) fn is_plain(&self) -> bool {
+    pub(super) fn can_skip_stakes(&self) -> bool {
         self.owner.is_none() && self.keyspace.bound.is_empty()
     }
 
-    pub(super) fn spot(&self, key: &Bytes, element: Option<&Bytes>) -> Spot {
-        Spot { database: self.database, key: key.clone(), element: element.cloned() }
+    pub(super) fn value_path(&self, key: &Bytes, element: Option<&Bytes>) -> ValuePath {
+        ValuePath { database: self.database, key: key.clone(), element: element.cloned() }
     }
 
     /// The string or the field has just been written: it is the writer's now, or has no owner.
     pub(super) fn bind_value(&mut self, key: &Bytes, field: Option<&Bytes>) {
-        if self.is_plain() {
+        if self.can_skip_stakes() {
             return;
         }
-        let spot = self.spot(key, field);
+        let path = self.value_path(key, field);
         let owner = self.owner.filter(|_| self.reader().record(key).is_some());
         match owner.map(Stake::Owned) {
-            Some(stake) if self.keyspace.bound.get(&spot) == Some(&stake) => {}
-            Some(stake) => self.keyspace.bound.put(spot, stake),
+            Some(stake) if self.keyspace.bound.get(&path) == Some(&stake) => {}
+            Some(stake) => self.keyspace.bound.put(path, stake),
             None => {
-                self.keyspace.bound.remove(&spot);
+                self.keyspace.bound.remove(&path);
             }
         }
     }
 
     /// Puts a string behind a key, whatever stood there: it is the writer's now, or has no owner.
     pub(super) fn put_text(&mut self, key: &Bytes, text: Text, deadline: Option<Deadline>) {
-        let stakes = self.owner.and_then(|_| self.keyspace.bound.behind(self.database, key));
+        let stakes = self.owner.and_then(|_| self.keyspace.bound.for_key(self.database, key));
         let stake = stakes.and_then(|stakes| stakes.get(&None));
-        let is_mine = stake.is_some() && stake == self.owner.map(Stake::Owned).as_ref();
-        if is_mine && !deadline.is_some_and(|deadline| self.clocks().has_passed(deadline)) {
-            self.place(key, Value::String(text), deadline);
+        let is_same_owner = stake.is_some() && stake == self.owner.map(Stake::Owned).as_ref();
+        if is_same_owner && !deadline.is_some_and(|deadline| self.clocks().has_passed(deadline)) {
+            self.put_keeping_stakes(key, Value::String(text), deadline);
             return;
         }
         self.put(key, Value::String(text), deadline);
@@ -198,8 +200,8 @@ impl Writer<'_> {
     }
 
     /// Tells whether a field that is there is bound to another session, which lives: of another node.
-    pub(super) fn is_of_another(&self, key: &Bytes, field: &Bytes) -> bool {
-        match self.keyspace.bound.get(&self.spot(key, Some(field))) {
+    pub(super) fn is_bound_elsewhere(&self, key: &Bytes, field: &Bytes) -> bool {
+        match self.keyspace.bound.get(&self.value_path(key, Some(field))) {
             Some(Stake::Owned(owner)) => Some(owner.session) != self.session,
             Some(Stake::Shares { .. } | Stake::Held(_)) | None => false,
         }
@@ -207,25 +209,25 @@ impl Writer<'_> {
 
     /// The field has just been written on behalf of its owner: it stays bound as a value is.
     pub(super) fn keep_owner(&mut self, key: &Bytes, field: &Bytes) {
-        let spot = self.spot(key, Some(field));
-        if !matches!(self.keyspace.bound.get(&spot), None | Some(Stake::Owned(_))) {
-            self.keyspace.bound.remove(&spot);
+        let path = self.value_path(key, Some(field));
+        if !matches!(self.keyspace.bound.get(&path), None | Some(Stake::Owned(_))) {
+            self.keyspace.bound.remove(&path);
         }
     }
 
     /// The field or member has just been removed.
     pub(super) fn unbind(&mut self, key: &Bytes, element: &Bytes) {
         if !self.keyspace.bound.is_empty() {
-            let spot = self.spot(key, Some(element));
-            self.keyspace.bound.remove(&spot);
+            let path = self.value_path(key, Some(element));
+            self.keyspace.bound.remove(&path);
         }
     }
 
     /// The value has just been written in a way that cannot be bound.
     pub(super) fn unbind_value(&mut self, key: &Bytes, field: Option<&Bytes>) {
         if !self.keyspace.bound.is_empty() {
-            let spot = self.spot(key, field);
-            self.keyspace.bound.remove(&spot);
+            let path = self.value_path(key, field);
+            self.keyspace.bound.remove(&path);
         }
     }
 
@@ -237,16 +239,16 @@ impl Writer<'_> {
         before: Option<i64>,
         amount: i64,
     ) {
-        if self.is_plain() {
+        if self.can_skip_stakes() {
             return;
         }
-        let spot = self.spot(key, field);
+        let path = self.value_path(key, field);
         let bound = &mut self.keyspace.bound;
         // Who owns a number as a value has a share of all of it as soon as others add to it.
-        let (amounts, has_rest) = match (bound.get(&spot), self.owner) {
-            (Some(Stake::Owned(one)), Some(owner)) if *one == owner => return,
+        let (amounts, has_rest) = match (bound.get(&path), self.owner) {
+            (Some(Stake::Owned(sole)), Some(owner)) if *sole == owner => return,
             (Some(Stake::Shares { .. }), Some(owner)) => {
-                return bound.join(&spot, owner, |stake| {
+                return bound.add_owner(&path, owner, |stake| {
                     let Stake::Shares { amounts, .. } = stake else {
                         return false;
                     };
@@ -255,10 +257,10 @@ impl Writer<'_> {
                     before.is_none()
                 });
             }
-            (Some(Stake::Owned(one)), owner) => {
-                let others = [(*one, before.unwrap_or(0))];
-                let own = owner.map(|owner| (owner, amount));
-                (others.into_iter().chain(own).collect(), owner.is_none())
+            (Some(Stake::Owned(sole)), owner) => {
+                let others = [(*sole, before.unwrap_or(0))];
+                let new_share = owner.map(|owner| (owner, amount));
+                (others.into_iter().chain(new_share).collect(), owner.is_none())
             }
             (Some(Stake::Shares { amounts, has_rest: false }), None) => (amounts.clone(), true),
             (Some(Stake::Shares { .. } | Stake::Held(_)) | None, None) => return,
@@ -266,30 +268,30 @@ impl Writer<'_> {
                 (BTreeMap::from([(owner, amount)]), before.is_some())
             }
         };
-        bound.put(spot, Stake::Shares { amounts, has_rest });
+        bound.put(path, Stake::Shares { amounts, has_rest });
     }
 
     /// The member has just been added, or was there already: the writer holds it too, or it stays.
     pub(super) fn bind_member(&mut self, key: &Bytes, member: &Bytes, is_new: bool) {
-        if self.is_plain() {
+        if self.can_skip_stakes() {
             return;
         }
-        let spot = self.spot(key, Some(member));
+        let path = self.value_path(key, Some(member));
         let bound = &mut self.keyspace.bound;
-        match (bound.get(&spot), self.owner) {
+        match (bound.get(&path), self.owner) {
             (Some(_), None) => {
-                bound.remove(&spot);
+                bound.remove(&path);
             }
             (Some(Stake::Held(holders)), Some(owner)) => {
                 if !holders.contains(&owner) {
-                    bound.join(&spot, owner, |stake| match stake {
+                    bound.add_owner(&path, owner, |stake| match stake {
                         Stake::Held(holders) => holders.insert(owner),
                         Stake::Owned(_) | Stake::Shares { .. } => false,
                     });
                 }
             }
             (None, Some(owner)) if is_new => {
-                bound.put(spot, Stake::Held(BTreeSet::from([owner])));
+                bound.put(path, Stake::Held(BTreeSet::from([owner])));
             }
             // It stays, whichever owner ends.
             (None, Some(_)) | (Some(Stake::Owned(_) | Stake::Shares { .. }) | None, _) => {}
@@ -324,56 +326,56 @@ impl Writer<'_> {
     }
 
     /// Takes one owner's part out of a value; the stake has left the table already.
-    fn take_part(&mut self, spot: &Spot, part: Part) -> Left {
+    fn remove_part(&mut self, path: &ValuePath, part: OwnedPart) -> Left {
         match part {
-            Part::Hold => Left::All,
-            Part::Whole | Part::Share { is_whole: true, .. } => self.take_whole(spot),
-            Part::Share { amount, is_whole: false } => self.take_share(spot, amount),
+            OwnedPart::CoOwned => Left::All,
+            OwnedPart::Whole | OwnedPart::Share { is_whole: true, .. } => self.remove_whole(path),
+            OwnedPart::Share { amount, is_whole: false } => self.subtract_share(path, amount),
         }
     }
 
-    fn take_whole(&mut self, spot: &Spot) -> Left {
-        let Some(element) = &spot.element else {
-            self.remove(&spot.key);
+    fn remove_whole(&mut self, path: &ValuePath) -> Left {
+        let Some(element) = &path.element else {
+            self.remove(&path.key);
             return Left::Nothing;
         };
-        if self.reader().is_stream(&spot.key) {
-            self.release_consumer(&spot.key, element);
+        if self.reader().is_stream(&path.key) {
+            self.release_consumer(&path.key, element);
             return Left::All;
         }
-        let is_hash = matches!(self.reader().collection::<Hash>(&spot.key), Ok(Some(_)));
-        let is_set = matches!(self.reader().collection::<Set>(&spot.key), Ok(Some(_)));
+        let is_hash = matches!(self.reader().collection::<Hash>(&path.key), Ok(Some(_)));
+        let is_set = matches!(self.reader().collection::<Set>(&path.key), Ok(Some(_)));
         let removed = if is_hash {
-            self.edit(&spot.key, Missing::Leave, None, |hash: &mut Hash| {
+            self.edit(&path.key, IfMissing::Skip, None, |hash: &mut Hash| {
                 Ok(((), Change::when(hash.swap_remove(element).is_some())))
             })
         } else if is_set {
-            self.edit(&spot.key, Missing::Leave, None, |set: &mut Set| {
+            self.edit(&path.key, IfMissing::Skip, None, |set: &mut Set| {
                 Ok(((), Change::when(set.remove(element))))
             })
         } else {
-            self.edit(&spot.key, Missing::Leave, None, |set: &mut SortedSet| {
+            self.edit(&path.key, IfMissing::Skip, None, |set: &mut SortedSet| {
                 Ok(((), Change::when(set.remove(element).is_some())))
             })
         };
         debug_assert!(removed.is_ok(), "a stake names a field or a member");
-        if self.reader().record(&spot.key).is_some() { Left::Others } else { Left::Nothing }
+        if self.reader().record(&path.key).is_some() { Left::Others } else { Left::Nothing }
     }
 
-    fn take_share(&mut self, spot: &Spot, amount: i64) -> Left {
-        let less = |text: &[u8]| {
+    fn subtract_share(&mut self, path: &ValuePath, amount: i64) -> Left {
+        let subtract = |text: &[u8]| {
             let number = parse_integer(text).ok_or(Error::NotInteger)?;
             Ok::<_, Error>(Bytes::from(number.saturating_sub(amount).to_string()))
         };
-        let changed = match &spot.element {
-            None => self.edit_value(&spot.key, |value| {
+        let changed = match &path.element {
+            None => self.edit_value(&path.key, |value| {
                 if let Value::String(text) = value {
-                    *text = less(text)?.into();
+                    *text = subtract(text)?.into();
                 }
                 Ok(((), Change::Changed))
             }),
-            Some(field) => self.edit(&spot.key, Missing::Leave, None, |hash: &mut Hash| {
-                if let Some(number) = hash.get(field).map(|text| less(text)).transpose()? {
+            Some(field) => self.edit(&path.key, IfMissing::Skip, None, |hash: &mut Hash| {
+                if let Some(number) = hash.get(field).map(|text| subtract(text)).transpose()? {
                     hash.replace(field.clone(), number);
                 }
                 Ok(((), Change::Changed))

@@ -13,22 +13,22 @@ use serde::{Deserialize, Serialize};
 use crate::command::entry::DATABASES;
 use crate::ids::SessionId;
 use crate::keyspace::Owner;
-use crate::keyspace::cost::footprint::{STAKE, parts};
+use crate::keyspace::cost::footprint::{STAKE_COST, cost_of};
 use crate::keyspace::records::shards::{SHARDS, shard_of};
 
 /// A value that can be bound.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Spot {
+pub(crate) struct ValuePath {
     pub(crate) database: u8,
     pub(crate) key: Bytes,
     /// The field of a hash or the member of a set; none for a string.
     pub(crate) element: Option<Bytes>,
 }
 
-impl Spot {
+impl ValuePath {
     /// What each owner of it costs.
     fn footprint(&self) -> u64 {
-        parts(1, STAKE, self.key.len() + self.element.as_ref().map_or(0, Bytes::len))
+        cost_of(1, STAKE_COST, self.key.len() + self.element.as_ref().map_or(0, Bytes::len))
     }
 }
 
@@ -63,26 +63,26 @@ pub(crate) type Stakes = BTreeMap<Option<Bytes>, Stake>;
 pub(crate) type StakeShard = BTreeMap<Bytes, Arc<Stakes>>;
 
 /// The stakes of one database: empty until the first, then [`SHARDS`] long.
-pub(crate) type StakeHome = Vec<Arc<StakeShard>>;
+pub(crate) type DatabaseStakes = Vec<Arc<StakeShard>>;
 
 /// All stakes.
 #[derive(Clone, Debug)]
-pub(crate) struct Bound {
-    homes: Vec<StakeHome>,
+pub(crate) struct StakeTable {
+    databases: Vec<DatabaseStakes>,
     /// What each owner has a stake in. Invariant: no set is empty.
-    owners: BTreeMap<Owner, BTreeSet<Spot>>,
+    owners: BTreeMap<Owner, BTreeSet<ValuePath>>,
     /// The size of all that `owners` lists.
     footprint: u64,
 }
 
-impl Default for Bound {
+impl Default for StakeTable {
     fn default() -> Self {
-        let homes = (0..DATABASES).map(|_| StakeHome::default()).collect();
-        Self { homes, owners: BTreeMap::new(), footprint: 0 }
+        let databases = (0..DATABASES).map(|_| DatabaseStakes::default()).collect();
+        Self { databases, owners: BTreeMap::new(), footprint: 0 }
     }
 }
 
-impl Bound {
+impl StakeTable {
     /// Tells whether nothing at all is bound.
     pub(crate) fn is_empty(&self) -> bool {
         self.owners.is_empty()
@@ -93,76 +93,76 @@ impl Bound {
     }
 
     /// The stakes by database, for a snapshot.
-    pub(crate) fn homes(&self) -> &[StakeHome] {
-        &self.homes
+    pub(crate) fn databases(&self) -> &[DatabaseStakes] {
+        &self.databases
     }
 
     /// The stakes behind a key.
-    pub(crate) fn behind(&self, database: u8, key: &[u8]) -> Option<&Stakes> {
-        let shard = self.homes.get(usize::from(database))?.get(shard_of(key))?;
+    pub(crate) fn for_key(&self, database: u8, key: &[u8]) -> Option<&Stakes> {
+        let shard = self.databases.get(usize::from(database))?.get(shard_of(key))?;
         shard.get(key).map(|stakes| &**stakes)
     }
 
-    pub(crate) fn get(&self, spot: &Spot) -> Option<&Stake> {
-        self.behind(spot.database, &spot.key)?.get(&spot.element)
+    pub(crate) fn get(&self, path: &ValuePath) -> Option<&Stake> {
+        self.for_key(path.database, &path.key)?.get(&path.element)
     }
 
     /// Takes a stake out, with its owners.
-    pub(crate) fn remove(&mut self, spot: &Spot) -> Option<Stake> {
-        let stake = self.take_out(spot)?;
+    pub(crate) fn remove(&mut self, path: &ValuePath) -> Option<Stake> {
+        let stake = self.remove_from_shard(path)?;
         for owner in stake.owners() {
-            self.unlist(owner, spot);
+            self.remove_from_index(owner, path);
         }
         Some(stake)
     }
 
     /// Puts a stake in place of whatever stood there.
-    pub(crate) fn put(&mut self, spot: Spot, stake: Stake) {
-        self.remove(&spot);
+    pub(crate) fn put(&mut self, path: ValuePath, stake: Stake) {
+        self.remove(&path);
         for owner in stake.owners() {
-            self.list(owner, &spot);
+            self.add_to_index(owner, &path);
         }
-        if let Some(stakes) = self.writable(&spot) {
-            stakes.insert(spot.element, stake);
+        if let Some(stakes) = self.stakes_mut(&path) {
+            stakes.insert(path.element, stake);
         }
     }
 
     /// Gives one owner a part in what is there, or more of it. What `edit` makes of a stake keeps all its owners and has
     /// `owner` too; it tells whether that is new.
-    pub(crate) fn join(
+    pub(crate) fn add_owner(
         &mut self,
-        spot: &Spot,
+        path: &ValuePath,
         owner: Owner,
         edit: impl FnOnce(&mut Stake) -> bool,
     ) {
-        let Some(stake) = self.writable(spot).and_then(|stakes| stakes.get_mut(&spot.element))
+        let Some(stake) = self.stakes_mut(path).and_then(|stakes| stakes.get_mut(&path.element))
         else {
             return;
         };
         if edit(stake) {
-            self.list(owner, spot);
+            self.add_to_index(owner, path);
         }
     }
 
     /// Takes one owner's part out of a stake: the whole stake if it was the last.
-    pub(crate) fn leave(&mut self, spot: &Spot, owner: Owner) -> Option<Part> {
-        self.unlist(owner, spot);
-        let mut stake = self.take_out(spot)?;
+    pub(crate) fn remove_owner(&mut self, path: &ValuePath, owner: Owner) -> Option<OwnedPart> {
+        self.remove_from_index(owner, path);
+        let mut stake = self.remove_from_shard(path)?;
         let (part, is_last) = match &mut stake {
-            Stake::Owned(_) => (Part::Whole, true),
+            Stake::Owned(_) => (OwnedPart::Whole, true),
             Stake::Shares { amounts, has_rest } => {
                 let amount = amounts.remove(&owner).unwrap_or(0);
                 let is_last = amounts.is_empty();
-                (Part::Share { amount, is_whole: is_last && !*has_rest }, is_last)
+                (OwnedPart::Share { amount, is_whole: is_last && !*has_rest }, is_last)
             }
             Stake::Held(holders) => {
                 holders.remove(&owner);
                 let is_last = holders.is_empty();
-                (if is_last { Part::Whole } else { Part::Hold }, is_last)
+                (if is_last { OwnedPart::Whole } else { OwnedPart::CoOwned }, is_last)
             }
         };
-        if !is_last && let Some(stakes) = self.writable(spot) {
-            stakes.insert(spot.element.clone(), stake);
+        if !is_last && let Some(stakes) = self.stakes_mut(path) {
+            stakes.insert(path.element.clone(), stake);
         }
         Some(part)
     }
@@ -172,14 +172,14 @@ impl Bound {
         if self.is_empty() {
             return None;
         }
-        let shard = self.homes.get_mut(usize::from(database))?.get_mut(shard_of(key))?;
+        let shard = self.databases.get_mut(usize::from(database))?.get_mut(shard_of(key))?;
         if !shard.contains_key(key) {
             return None;
         }
         let (key, stakes) = Arc::make_mut(shard).remove_entry(key)?;
         for (element, stake) in &*stakes {
-            let spot = Spot { database, key: key.clone(), element: element.clone() };
-            stake.owners().for_each(|owner| self.unlist(owner, &spot));
+            let path = ValuePath { database, key: key.clone(), element: element.clone() };
+            stake.owners().for_each(|owner| self.remove_from_index(owner, &path));
         }
         Some(stakes)
     }
@@ -187,9 +187,9 @@ impl Bound {
     /// Puts what was detached behind a key that has no stakes.
     pub(crate) fn attach(&mut self, database: u8, key: &Bytes, stakes: Arc<Stakes>) {
         for (element, stake) in &*stakes {
-            let spot = Spot { database, key: key.clone(), element: element.clone() };
+            let path = ValuePath { database, key: key.clone(), element: element.clone() };
             for owner in stake.owners() {
-                self.list(owner, &spot);
+                self.add_to_index(owner, &path);
             }
         }
         if let Some(shard) = self.shard(database, key) {
@@ -202,14 +202,14 @@ impl Bound {
         if self.is_empty() {
             return;
         }
-        if let Some(home) = self.homes.get_mut(usize::from(database)) {
-            *home = StakeHome::default();
+        if let Some(shards) = self.databases.get_mut(usize::from(database)) {
+            *shards = DatabaseStakes::default();
         }
-        self.owners.retain(|_, spots| {
-            let gone = spots.iter().filter(|spot| spot.database == database);
-            self.footprint -= gone.map(Spot::footprint).sum::<u64>();
-            spots.retain(|spot| spot.database != database);
-            !spots.is_empty()
+        self.owners.retain(|_, paths| {
+            let removed = paths.iter().filter(|path| path.database == database);
+            self.footprint -= removed.map(ValuePath::footprint).sum::<u64>();
+            paths.retain(|path| path.database != database);
+            !paths.is_empty()
         });
     }
 
@@ -218,22 +218,22 @@ impl Bound {
         if self.is_empty() {
             return;
         }
-        self.homes.swap(usize::from(one), usize::from(other));
-        for spots in self.owners.values_mut() {
-            let moved = std::mem::take(spots).into_iter().map(|mut spot| {
-                match spot.database {
-                    database if database == one => spot.database = other,
-                    database if database == other => spot.database = one,
+        self.databases.swap(usize::from(one), usize::from(other));
+        for paths in self.owners.values_mut() {
+            let moved = std::mem::take(paths).into_iter().map(|mut path| {
+                match path.database {
+                    database if database == one => path.database = other,
+                    database if database == other => path.database = one,
                     _ => {}
                 }
-                spot
+                path
             });
-            *spots = moved.collect();
+            *paths = moved.collect();
         }
     }
 
     /// What an owner has a stake in.
-    pub(crate) fn of(&self, owner: Owner) -> Option<&BTreeSet<Spot>> {
+    pub(crate) fn for_owner(&self, owner: Owner) -> Option<&BTreeSet<ValuePath>> {
         self.owners.get(&owner)
     }
 
@@ -245,60 +245,60 @@ impl Bound {
     }
 
     /// All owners with what they have a stake in.
-    pub(crate) fn owners(&self) -> &BTreeMap<Owner, BTreeSet<Spot>> {
+    pub(crate) fn owners(&self) -> &BTreeMap<Owner, BTreeSet<ValuePath>> {
         &self.owners
     }
 
     /// Takes a stake out and leaves the index as it is.
-    fn take_out(&mut self, spot: &Spot) -> Option<Stake> {
-        self.get(spot)?;
-        let shard = self.shard(spot.database, &spot.key)?;
-        let stakes = Arc::make_mut(shard.get_mut(&spot.key)?);
-        let stake = stakes.remove(&spot.element);
+    fn remove_from_shard(&mut self, path: &ValuePath) -> Option<Stake> {
+        self.get(path)?;
+        let shard = self.shard(path.database, &path.key)?;
+        let stakes = Arc::make_mut(shard.get_mut(&path.key)?);
+        let stake = stakes.remove(&path.element);
         if stakes.is_empty() {
-            shard.remove(&spot.key);
+            shard.remove(&path.key);
         }
         stake
     }
 
-    fn list(&mut self, owner: Owner, spot: &Spot) {
-        if self.owners.entry(owner).or_default().insert(spot.clone()) {
-            self.footprint += spot.footprint();
+    fn add_to_index(&mut self, owner: Owner, path: &ValuePath) {
+        if self.owners.entry(owner).or_default().insert(path.clone()) {
+            self.footprint += path.footprint();
         }
     }
 
-    fn unlist(&mut self, owner: Owner, spot: &Spot) {
-        if let Some(spots) = self.owners.get_mut(&owner) {
-            if spots.remove(spot) {
-                self.footprint -= spot.footprint();
+    fn remove_from_index(&mut self, owner: Owner, path: &ValuePath) {
+        if let Some(paths) = self.owners.get_mut(&owner) {
+            if paths.remove(path) {
+                self.footprint -= path.footprint();
             }
-            if spots.is_empty() {
+            if paths.is_empty() {
                 self.owners.remove(&owner);
             }
         }
     }
 
-    fn writable(&mut self, spot: &Spot) -> Option<&mut Stakes> {
-        let shard = self.shard(spot.database, &spot.key)?;
-        Some(Arc::make_mut(shard.entry(spot.key.clone()).or_default()))
+    fn stakes_mut(&mut self, path: &ValuePath) -> Option<&mut Stakes> {
+        let shard = self.shard(path.database, &path.key)?;
+        Some(Arc::make_mut(shard.entry(path.key.clone()).or_default()))
     }
 
     fn shard(&mut self, database: u8, key: &[u8]) -> Option<&mut StakeShard> {
-        let home = self.homes.get_mut(usize::from(database))?;
-        if home.is_empty() {
-            home.resize_with(SHARDS, Arc::default);
+        let shards = self.databases.get_mut(usize::from(database))?;
+        if shards.is_empty() {
+            shards.resize_with(SHARDS, Arc::default);
         }
-        home.get_mut(shard_of(key)).map(Arc::make_mut)
+        shards.get_mut(shard_of(key)).map(Arc::make_mut)
     }
 }
 
 /// What one owner had of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum OwnedPart {
     /// All of it: the value goes.
     Whole,
     /// A share of a counter; the counter goes if there was nothing else in it.
     Share { amount: i64, is_whole: bool },
     /// One hold of several: the value stays.
-    Hold,
+    CoOwned,
 }

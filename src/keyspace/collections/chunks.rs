@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// How many elements a chunk has at most. A larger one makes the first write behind a snapshot dearer, a smaller one the
 /// copy of the list of chunks.
-const CHUNK: usize = 512;
+const CHUNK_LEN: usize = 512;
 
 type Chunk<T> = VecDeque<T>;
 
@@ -38,54 +38,54 @@ impl<T: Clone> Chunks<T> {
             Self::Many(chunks) => {
                 let ends = chunks.front().map_or(0, |chunk| chunk.len())
                     + chunks.back().map_or(0, |chunk| chunk.len());
-                ends + chunks.len().saturating_sub(2) * CHUNK
+                ends + chunks.len().saturating_sub(2) * CHUNK_LEN
             }
         }
     }
 
     /// The chunk of a place, and the place within it.
-    fn spot(chunks: &VecDeque<Arc<Chunk<T>>>, place: usize) -> (usize, usize) {
+    fn locate(chunks: &VecDeque<Arc<Chunk<T>>>, pos: usize) -> (usize, usize) {
         let first = chunks.front().map_or(0, |chunk| chunk.len());
-        match place.checked_sub(first) {
-            None => (0, place),
-            Some(behind) => (1 + behind / CHUNK, behind % CHUNK),
+        match pos.checked_sub(first) {
+            None => (0, pos),
+            Some(rest) => (1 + rest / CHUNK_LEN, rest % CHUNK_LEN),
         }
     }
 
-    pub(crate) fn get(&self, place: usize) -> Option<&T> {
+    pub(crate) fn get(&self, pos: usize) -> Option<&T> {
         match self {
-            Self::One(chunk) => chunk.get(place),
+            Self::One(chunk) => chunk.get(pos),
             Self::Many(chunks) => {
-                let (number, place) = Self::spot(chunks, place);
-                chunks.get(number)?.get(place)
+                let (number, pos) = Self::locate(chunks, pos);
+                chunks.get(number)?.get(pos)
             }
         }
     }
 
     /// An element to be written; a chunk that is shared is copied.
-    pub(crate) fn get_mut(&mut self, place: usize) -> Option<&mut T> {
+    pub(crate) fn get_mut(&mut self, pos: usize) -> Option<&mut T> {
         match self {
-            Self::One(chunk) => chunk.get_mut(place),
+            Self::One(chunk) => chunk.get_mut(pos),
             Self::Many(chunks) => {
-                let (number, place) = Self::spot(chunks, place);
-                Arc::make_mut(chunks.get_mut(number)?).get_mut(place)
+                let (number, pos) = Self::locate(chunks, pos);
+                Arc::make_mut(chunks.get_mut(number)?).get_mut(pos)
             }
         }
     }
 
     pub(crate) fn push_back(&mut self, element: T) {
         match self {
-            Self::One(chunk) if chunk.len() < CHUNK => {
-                make_space(chunk);
+            Self::One(chunk) if chunk.len() < CHUNK_LEN => {
+                reserve_one(chunk);
                 chunk.push_back(element);
             }
             Self::One(chunk) => {
                 *self = Self::Many([std::mem::take(chunk), [element].into()].map(Arc::new).into());
             }
-            Self::Many(chunks) => match chunks.back_mut().filter(|last| last.len() < CHUNK) {
+            Self::Many(chunks) => match chunks.back_mut().filter(|last| last.len() < CHUNK_LEN) {
                 Some(last) => {
                     let last = Arc::make_mut(last);
-                    make_space(last);
+                    reserve_one(last);
                     last.push_back(element);
                 }
                 None => chunks.push_back(Arc::new([element].into())),
@@ -95,21 +95,23 @@ impl<T: Clone> Chunks<T> {
 
     pub(crate) fn push_front(&mut self, element: T) {
         match self {
-            Self::One(chunk) if chunk.len() < CHUNK => {
-                make_space(chunk);
+            Self::One(chunk) if chunk.len() < CHUNK_LEN => {
+                reserve_one(chunk);
                 chunk.push_front(element);
             }
             Self::One(chunk) => {
                 *self = Self::Many([[element].into(), std::mem::take(chunk)].map(Arc::new).into());
             }
-            Self::Many(chunks) => match chunks.front_mut().filter(|first| first.len() < CHUNK) {
-                Some(first) => {
-                    let first = Arc::make_mut(first);
-                    make_space(first);
-                    first.push_front(element);
+            Self::Many(chunks) => {
+                match chunks.front_mut().filter(|first| first.len() < CHUNK_LEN) {
+                    Some(first) => {
+                        let first = Arc::make_mut(first);
+                        reserve_one(first);
+                        first.push_front(element);
+                    }
+                    None => chunks.push_front(Arc::new([element].into())),
                 }
-                None => chunks.push_front(Arc::new([element].into())),
-            },
+            }
         }
     }
 
@@ -122,7 +124,7 @@ impl<T: Clone> Chunks<T> {
         let element = last.pop_back();
         if last.is_empty() {
             chunks.pop_back();
-            self.unite();
+            self.collapse();
         }
         element
     }
@@ -136,13 +138,13 @@ impl<T: Clone> Chunks<T> {
         let element = first.pop_front();
         if first.is_empty() {
             chunks.pop_front();
-            self.unite();
+            self.collapse();
         }
         element
     }
 
     /// Holds the invariant after a chunk has gone.
-    fn unite(&mut self) {
+    fn collapse(&mut self) {
         if let Self::Many(chunks) = self
             && chunks.len() < 2
         {
@@ -151,78 +153,78 @@ impl<T: Clone> Chunks<T> {
     }
 
     /// Puts an element before the one at `place`, or behind all others. Cost: O(chunks) moves of one element.
-    pub(crate) fn insert(&mut self, place: usize, element: T) {
+    pub(crate) fn insert(&mut self, pos: usize, element: T) {
         let chunks = match self {
-            _ if place >= self.len() => return self.push_back(element),
-            _ if place == 0 => return self.push_front(element),
-            Self::One(chunk) if chunk.len() < CHUNK => {
-                make_space(chunk);
-                return chunk.insert(place, element);
+            _ if pos >= self.len() => return self.push_back(element),
+            _ if pos == 0 => return self.push_front(element),
+            Self::One(chunk) if chunk.len() < CHUNK_LEN => {
+                reserve_one(chunk);
+                return chunk.insert(pos, element);
             }
             Self::One(chunk) => {
-                let last = chunk.split_off(CHUNK / 2);
+                let last = chunk.split_off(CHUNK_LEN / 2);
                 *self = Self::Many([std::mem::take(chunk), last].map(Arc::new).into());
-                return self.insert(place, element);
+                return self.insert(pos, element);
             }
             Self::Many(chunks) => chunks,
         };
-        let (number, place) = Self::spot(chunks, place);
-        let mut carried = Some((place, element));
+        let (number, pos) = Self::locate(chunks, pos);
+        let mut carry = Some((pos, element));
         // What a full chunk has no space for goes to the front of the next one.
         for chunk in chunks.range_mut(number..) {
-            let Some((place, element)) = carried.take() else { return };
+            let Some((pos, element)) = carry.take() else { return };
             let chunk = Arc::make_mut(chunk);
-            carried =
-                if chunk.len() < CHUNK { None } else { chunk.pop_back() }.map(|last| (0, last));
-            make_space(chunk);
-            chunk.insert(place, element);
+            carry =
+                if chunk.len() < CHUNK_LEN { None } else { chunk.pop_back() }.map(|last| (0, last));
+            reserve_one(chunk);
+            chunk.insert(pos, element);
         }
-        if let Some((_, element)) = carried {
+        if let Some((_, element)) = carry {
             chunks.push_back(Arc::new([element].into()));
         }
     }
 
     /// Keeps the elements at `kept` alone; gives the others, those before and those behind.
     pub(crate) fn trim(&mut self, kept: Range<usize>) -> [Self; 2] {
-        let behind = self.split_off(kept.end);
+        let tail = self.split_off(kept.end);
         let rest = self.split_off(kept.start);
-        [std::mem::replace(self, rest), behind]
+        [std::mem::replace(self, rest), tail]
     }
 
     /// Takes out what stands at `place` and behind it.
-    fn split_off(&mut self, place: usize) -> Self {
-        let mut behind = match self {
-            Self::One(chunk) => return Self::One(chunk.split_off(place.min(chunk.len()))),
+    fn split_off(&mut self, pos: usize) -> Self {
+        let mut tail = match self {
+            Self::One(chunk) => return Self::One(chunk.split_off(pos.min(chunk.len()))),
             Self::Many(chunks) => {
-                let (number, place) = Self::spot(chunks, place);
+                let (number, pos) = Self::locate(chunks, pos);
                 if number >= chunks.len() {
                     return Self::default();
                 }
-                let mut behind = chunks.split_off(number);
-                if place > 0
-                    && let Some(first) = behind.front_mut()
+                let mut tail = chunks.split_off(number);
+                if pos > 0
+                    && let Some(first) = tail.front_mut()
                 {
-                    let rest = Arc::make_mut(first).split_off(place);
+                    let rest = Arc::make_mut(first).split_off(pos);
                     chunks.push_back(std::mem::replace(first, Arc::new(rest)));
-                    if behind.front().is_some_and(|first| first.is_empty()) {
-                        behind.pop_front();
+                    if tail.front().is_some_and(|first| first.is_empty()) {
+                        tail.pop_front();
                     }
                 }
-                Self::Many(behind)
+                Self::Many(tail)
             }
         };
-        self.unite();
-        behind.unite();
-        behind
+        self.collapse();
+        tail.collapse();
+        tail
     }
 
     /// Keeps the elements that are wanted. Cost: O(n).
-    pub(crate) fn retain(&mut self, mut is_wanted: impl FnMut(&T) -> bool) {
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
         match self {
-            Self::One(chunk) => chunk.retain(is_wanted),
+            Self::One(chunk) => chunk.retain(keep),
             Self::Many(chunks) => {
                 let chunks = std::mem::take(chunks).into_iter().map(Arc::unwrap_or_clone);
-                *self = chunks.flatten().filter(|element| is_wanted(element)).collect();
+                *self = chunks.flatten().filter(|element| keep(element)).collect();
             }
         }
     }
@@ -233,27 +235,27 @@ impl<T: Clone> Chunks<T> {
     }
 
     /// Those at some places.
-    pub(crate) fn range(&self, places: Range<usize>) -> impl Iterator<Item = &T> {
+    pub(crate) fn range(&self, range: Range<usize>) -> impl Iterator<Item = &T> {
         let (one, many, first) = match self {
-            Self::One(chunk) => (Some(chunk), None, places.start),
+            Self::One(chunk) => (Some(chunk), None, range.start),
             Self::Many(chunks) => {
-                let (number, first) = Self::spot(chunks, places.start);
+                let (number, first) = Self::locate(chunks, range.start);
                 (None, Some(chunks.range(number.min(chunks.len())..)), first)
             }
         };
         let chunks = one.into_iter().chain(many.into_iter().flatten().map(|chunk| &**chunk));
         let starts = std::iter::once(first).chain(std::iter::repeat(0));
         let parts = chunks.zip(starts).map(|(chunk, start)| chunk.range(start.min(chunk.len())..));
-        parts.flatten().take(places.len())
+        parts.flatten().take(range.len())
     }
 }
 
 /// Makes space for one more element, and for no more than a chunk has. Most collections are small, and what is reserved for
 /// elements that never come counts.
-fn make_space<T>(chunk: &mut Chunk<T>) {
+fn reserve_one<T>(chunk: &mut Chunk<T>) {
     let len = chunk.len();
     if len == chunk.capacity() {
-        chunk.reserve_exact((len / 2).min(CHUNK.saturating_sub(len)).max(1));
+        chunk.reserve_exact((len / 2).min(CHUNK_LEN.saturating_sub(len)).max(1));
     }
 }
 
@@ -306,23 +308,23 @@ mod tests {
         if let Chunks::Many(chunks) = chunks {
             assert!(chunks.len() > 1);
             assert!(chunks.iter().all(|chunk| !chunk.is_empty()));
-            assert!(chunks.range(1..chunks.len() - 1).all(|chunk| chunk.len() == CHUNK));
+            assert!(chunks.range(1..chunks.len() - 1).all(|chunk| chunk.len() == CHUNK_LEN));
         }
-        for place in [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, model.len() / 2, model.len()] {
-            assert_eq!(chunks.get(place), model.get(place));
-            let end = (place + CHUNK + 3).min(model.len());
-            let start = place.min(end);
+        for pos in [0, 1, CHUNK_LEN - 1, CHUNK_LEN, CHUNK_LEN + 1, model.len() / 2, model.len()] {
+            assert_eq!(chunks.get(pos), model.get(pos));
+            let end = (pos + CHUNK_LEN + 3).min(model.len());
+            let start = pos.min(end);
             assert!(chunks.range(start..end).eq(model.range(start..end)));
         }
     }
 
     #[test]
     fn a_change_copies_no_more_than_two_chunks() {
-        let whole: Chunks<_> = (0..20_000).collect();
+        let original: Chunks<_> = (0..20_000).collect();
         let copied = |change: &dyn Fn(&mut Chunks<u32>)| {
-            let mut changed = whole.clone();
+            let mut changed = original.clone();
             change(&mut changed);
-            let (Chunks::Many(before), Chunks::Many(after)) = (&whole, &changed) else {
+            let (Chunks::Many(before), Chunks::Many(after)) = (&original, &changed) else {
                 panic!("so many elements do not fit into one chunk")
             };
             let is_old = |chunk: &&Arc<_>| before.iter().any(|old| Arc::ptr_eq(old, chunk));
@@ -339,7 +341,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn chunks_are_a_deque_and_what_shares_them_stays(steps in steps()) {
+        fn behaves_like_a_deque_and_leaves_clones_unchanged(steps in steps()) {
             let mut next = 0..;
             let (mut chunks, mut model) = (Chunks::default(), VecDeque::new());
             let mut shared = Vec::new();
@@ -360,21 +362,21 @@ mod tests {
                         assert_eq!(chunks.pop_front(), model.pop_front());
                     },
                     Step::Insert(index) => {
-                        let (place, number) = (index.index(model.len() + 1), next.next().unwrap());
-                        chunks.insert(place, number);
-                        model.insert(place, number);
+                        let (pos, number) = (index.index(model.len() + 1), next.next().unwrap());
+                        chunks.insert(pos, number);
+                        model.insert(pos, number);
                     }
                     Step::Set(index) if !model.is_empty() => {
-                        let (place, number) = (index.index(model.len()), next.next().unwrap());
-                        *chunks.get_mut(place).unwrap() = number;
-                        model[place] = number;
+                        let (pos, number) = (index.index(model.len()), next.next().unwrap());
+                        *chunks.get_mut(pos).unwrap() = number;
+                        model[pos] = number;
                     }
                     Step::Set(_) => assert_eq!(chunks.get_mut(0), None),
                     Step::Trim(front, back) => {
                         let end = model.len().saturating_sub(back.into());
                         let start = usize::from(front).min(end);
-                        let [before, behind] = chunks.trim(start..end);
-                        check(&behind, &model.split_off(end));
+                        let [before, tail] = chunks.trim(start..end);
+                        check(&tail, &model.split_off(end));
                         let rest = model.split_off(start);
                         check(&before, &std::mem::replace(&mut model, rest));
                     }

@@ -11,16 +11,16 @@ use std::sync::{Arc, LazyLock};
 use hashbrown::HashTable;
 
 /// How many entries there are for each part. A part has up to twice as many, which is what 1,024 places of a table hold.
-const PART: usize = 384;
+const BUCKET_LEN: usize = 384;
 
 /// The seed of all hashes of this process, which clients must not know.
 static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// Some bits of the hash of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mark(u64);
+pub(crate) struct KeyHash(u64);
 
-impl Mark {
+impl KeyHash {
     const BITS: u32 = 28;
 
     pub(crate) fn of(key: &[u8]) -> Self {
@@ -28,18 +28,18 @@ impl Mark {
     }
 
     /// What a part takes for a hash. The marks of a part end alike, and tables look at the last bits first.
-    const fn spread(self) -> u64 {
+    const fn remix(self) -> u64 {
         let hash = self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         hash ^ (hash >> 32)
     }
 
     /// Which of so many parts it belongs to. What belongs to a part that is not there yet is in the one that will be split
     /// for it.
-    fn part(self, parts: usize) -> usize {
-        let mark = usize::try_from(self.0).unwrap_or(0);
-        let mask = parts.next_power_of_two().saturating_sub(1);
-        let part = mark & mask;
-        if part < parts { part } else { mark & (mask >> 1) }
+    fn bucket(self, count: usize) -> usize {
+        let hash = usize::try_from(self.0).unwrap_or(0);
+        let mask = count.next_power_of_two().saturating_sub(1);
+        let bucket = hash & mask;
+        if bucket < count { bucket } else { hash & (mask >> 1) }
     }
 }
 
@@ -48,115 +48,119 @@ impl Mark {
 struct Slot(u64);
 
 impl Slot {
-    const PLACE_BITS: u32 = u64::BITS - Mark::BITS;
+    const POSITION_BITS: u32 = u64::BITS - KeyHash::BITS;
 
-    const fn new(mark: Mark, place: usize) -> Self {
-        Self((mark.0 << Self::PLACE_BITS) | place as u64)
+    const fn new(hash: KeyHash, pos: usize) -> Self {
+        Self((hash.0 << Self::POSITION_BITS) | pos as u64)
     }
 
-    const fn mark(self) -> Mark {
-        Mark(self.0 >> Self::PLACE_BITS)
+    const fn key_hash(self) -> KeyHash {
+        KeyHash(self.0 >> Self::POSITION_BITS)
     }
 
-    fn place(self) -> usize {
-        usize::try_from(self.0 & ((1 << Self::PLACE_BITS) - 1)).unwrap_or(usize::MAX)
+    fn position(self) -> usize {
+        usize::try_from(self.0 & ((1 << Self::POSITION_BITS) - 1)).unwrap_or(usize::MAX)
     }
 }
 
-type Part = HashTable<Slot>;
+type Bucket = HashTable<Slot>;
 
 /// Where entries are, by the marks of their keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
-    parts: Vec<Arc<Part>>,
+    buckets: Vec<Arc<Bucket>>,
 }
 
 impl Index {
     /// Makes an index of the entries with these marks.
-    pub(crate) fn of(marks: impl ExactSizeIterator<Item = Mark>) -> Self {
-        let mut part = Part::with_capacity(marks.len());
-        for (place, mark) in marks.enumerate() {
-            add(&mut part, Slot::new(mark, place));
+    pub(crate) fn from_hashes(hashes: impl ExactSizeIterator<Item = KeyHash>) -> Self {
+        let mut bucket = Bucket::with_capacity(hashes.len());
+        for (pos, hash) in hashes.enumerate() {
+            add(&mut bucket, Slot::new(hash, pos));
         }
-        Self { parts: vec![Arc::new(part)] }
+        Self { buckets: vec![Arc::new(bucket)] }
     }
 
     /// Finds the place of an entry. `is_it` tells whether the one at a place is meant.
-    pub(crate) fn find(&self, mark: Mark, is_it: impl Fn(usize) -> bool) -> Option<usize> {
-        let part = self.parts.get(mark.part(self.parts.len()))?;
-        let slot = part.find(mark.spread(), |slot| slot.mark() == mark && is_it(slot.place()));
-        slot.map(|slot| slot.place())
+    pub(crate) fn find(&self, hash: KeyHash, is_match: impl Fn(usize) -> bool) -> Option<usize> {
+        let bucket = self.buckets.get(hash.bucket(self.buckets.len()))?;
+        let slot =
+            bucket.find(hash.remix(), |slot| slot.key_hash() == hash && is_match(slot.position()));
+        slot.map(|slot| slot.position())
     }
 
     /// Takes note of an entry.
-    pub(crate) fn insert(&mut self, mark: Mark, place: usize) {
-        if let Some(part) = self.part(mark) {
-            add(part, Slot::new(mark, place));
+    pub(crate) fn insert(&mut self, hash: KeyHash, pos: usize) {
+        if let Some(bucket) = self.bucket_mut(hash) {
+            add(bucket, Slot::new(hash, pos));
         }
     }
 
     /// Takes note that an entry is at another place.
-    pub(crate) fn relocate(&mut self, mark: Mark, from: usize, to: usize) {
-        let slot = self.part(mark).and_then(|part| {
-            part.find_mut(mark.spread(), |slot| slot.mark() == mark && slot.place() == from)
+    pub(crate) fn relocate(&mut self, hash: KeyHash, from: usize, to: usize) {
+        let slot = self.bucket_mut(hash).and_then(|bucket| {
+            bucket.find_mut(hash.remix(), |slot| slot.key_hash() == hash && slot.position() == from)
         });
         if let Some(slot) = slot {
-            *slot = Slot::new(mark, to);
+            *slot = Slot::new(hash, to);
         }
     }
 
     /// Forgets an entry.
-    pub(crate) fn remove(&mut self, mark: Mark, place: usize) {
-        let slot = self.part(mark).map(|part| {
-            part.find_entry(mark.spread(), |slot| slot.mark() == mark && slot.place() == place)
+    pub(crate) fn remove(&mut self, hash: KeyHash, pos: usize) {
+        let slot = self.bucket_mut(hash).map(|bucket| {
+            bucket
+                .find_entry(hash.remix(), |slot| slot.key_hash() == hash && slot.position() == pos)
         });
         if let Some(Ok(slot)) = slot {
             slot.remove();
         }
     }
 
-    fn part(&mut self, mark: Mark) -> Option<&mut Part> {
-        let number = mark.part(self.parts.len());
-        self.parts.get_mut(number).map(Arc::make_mut)
+    fn bucket_mut(&mut self, hash: KeyHash) -> Option<&mut Bucket> {
+        let number = hash.bucket(self.buckets.len());
+        self.buckets.get_mut(number).map(Arc::make_mut)
     }
 
     /// Splits a part if there are too few for `len` entries, or unites two if there are too many.
-    pub(crate) fn fit(&mut self, len: usize) {
-        let count = self.parts.len();
-        if len > count * PART {
+    pub(crate) fn rebalance(&mut self, len: usize) {
+        let count = self.buckets.len();
+        if len > count * BUCKET_LEN {
             self.split();
-        } else if count > 1 && len + PART / 2 < (count - 1) * PART {
-            self.unite();
+        } else if count > 1 && len + BUCKET_LEN / 2 < (count - 1) * BUCKET_LEN {
+            self.merge();
         }
     }
 
     fn split(&mut self) {
-        let count = self.parts.len();
-        let Some(whole) = self.parts.get_mut(Mark(count as u64).part(count)) else { return };
-        let goes = |slot: &Slot| slot.mark().part(count + 1) == count;
-        let (gone, left): (Vec<_>, Vec<_>) = whole.iter().copied().partition(goes);
-        *whole = Arc::new(table(&left));
-        self.parts.push(Arc::new(table(&gone)));
+        let count = self.buckets.len();
+        let Some(parent) = self.buckets.get_mut(KeyHash(count as u64).bucket(count)) else {
+            return;
+        };
+        let should_move = |slot: &Slot| slot.key_hash().bucket(count + 1) == count;
+        let (moved, remaining): (Vec<_>, Vec<_>) = parent.iter().copied().partition(should_move);
+        *parent = Arc::new(new_bucket(&remaining));
+        self.buckets.push(Arc::new(new_bucket(&moved)));
     }
 
-    fn unite(&mut self) {
-        let Some(last) = self.parts.pop() else { return };
-        let count = self.parts.len();
-        if let Some(part) = self.parts.get_mut(Mark(count as u64).part(count)) {
-            let part = Arc::make_mut(part);
-            last.iter().for_each(|slot| add(part, *slot));
+    fn merge(&mut self) {
+        let Some(last) = self.buckets.pop() else { return };
+        let count = self.buckets.len();
+        if let Some(bucket) = self.buckets.get_mut(KeyHash(count as u64).bucket(count)) {
+            let bucket = Arc::make_mut(bucket);
+            last.iter().for_each(|slot| add(bucket, *slot));
         }
     }
 }
 
-fn table(slots: &[Slot]) -> Part {
-    let mut part = Part::with_capacity(slots.len());
-    slots.iter().for_each(|slot| add(&mut part, *slot));
-    part
+fn new_bucket(slots: &[Slot]) -> Bucket {
+    let mut bucket = Bucket::with_capacity(slots.len());
+    slots.iter().for_each(|slot| add(&mut bucket, *slot));
+    bucket
 }
 
-fn add(part: &mut Part, slot: Slot) {
-    part.insert_unique(slot.mark().spread(), slot, |slot| slot.mark().spread());
+fn add(bucket: &mut Bucket, slot: Slot) {
+    bucket.insert_unique(slot.key_hash().remix(), slot, |slot| slot.key_hash().remix());
 }
 
 #[cfg(test)]
@@ -166,31 +170,36 @@ mod tests {
     #[test]
     fn growing_and_shrinking_rehash_a_small_part_at_a_time() {
         const ENTRIES: usize = 12_000;
-        let marks: Vec<_> = (0..ENTRIES).map(|key| Mark::of(key.to_string().as_bytes())).collect();
-        let mut index = Index::of(std::iter::empty());
+        let hashes: Vec<_> =
+            (0..ENTRIES).map(|key| KeyHash::of(key.to_string().as_bytes())).collect();
+        let mut index = Index::from_hashes(std::iter::empty());
         let check = |index: &Index, before: &Index| {
-            let is_old = |part: &&Arc<_>| before.parts.iter().any(|old| Arc::ptr_eq(old, part));
-            let copied = index.parts.iter().filter(|part| !is_old(part));
-            let sizes: Vec<_> = copied.map(|part| part.len()).collect();
-            assert!(sizes.len() <= 3 && sizes.iter().all(|size| *size < 3 * PART), "{sizes:?}");
+            let is_old =
+                |bucket: &&Arc<_>| before.buckets.iter().any(|old| Arc::ptr_eq(old, bucket));
+            let copied = index.buckets.iter().filter(|bucket| !is_old(bucket));
+            let sizes: Vec<_> = copied.map(|bucket| bucket.len()).collect();
+            assert!(
+                sizes.len() <= 3 && sizes.iter().all(|size| *size < 3 * BUCKET_LEN),
+                "{sizes:?}"
+            );
         };
-        for (place, mark) in marks.iter().enumerate() {
+        for (pos, hash) in hashes.iter().enumerate() {
             let before = index.clone();
-            index.insert(*mark, place);
-            index.fit(place + 1);
+            index.insert(*hash, pos);
+            index.rebalance(pos + 1);
             check(&index, &before);
         }
-        assert!(index.parts.len() >= ENTRIES / PART);
-        for (place, mark) in marks.iter().enumerate() {
-            assert_eq!(index.find(*mark, |found| found == place), Some(place));
+        assert!(index.buckets.len() >= ENTRIES / BUCKET_LEN);
+        for (pos, hash) in hashes.iter().enumerate() {
+            assert_eq!(index.find(*hash, |candidate| candidate == pos), Some(pos));
         }
-        for (place, mark) in marks.iter().enumerate().rev() {
+        for (pos, hash) in hashes.iter().enumerate().rev() {
             let before = index.clone();
-            index.remove(*mark, place);
-            index.fit(place);
+            index.remove(*hash, pos);
+            index.rebalance(pos);
             check(&index, &before);
-            assert_eq!(index.find(*mark, |found| found == place), None);
+            assert_eq!(index.find(*hash, |candidate| candidate == pos), None);
         }
-        assert!(index.parts.len() <= 2);
+        assert!(index.buckets.len() <= 2);
     }
 }

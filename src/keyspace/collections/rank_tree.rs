@@ -7,16 +7,16 @@
 use std::sync::Arc;
 
 /// How many items a leaf has at most. A larger one makes each change dearer, a smaller one the way to it longer.
-const LEAF: usize = 256;
+const LEAF_MAX: usize = 256;
 
 /// How many branches a fork has at most.
-const FORK: usize = 64;
+const FANOUT: usize = 64;
 
 /// Items in a row, each at a rank.
 #[derive(Clone, Debug)]
-pub(crate) enum Ranks<T> {
+pub(crate) enum RankTree<T> {
     Leaf(Vec<T>),
-    Fork(Vec<Branch<T>>),
+    Inner(Vec<Branch<T>>),
 }
 
 /// A part of the row.
@@ -24,51 +24,51 @@ pub(crate) enum Ranks<T> {
 pub(crate) struct Branch<T> {
     first: T,
     len: usize,
-    part: Arc<Ranks<T>>,
+    node: Arc<RankTree<T>>,
 }
 
-impl<T> Default for Ranks<T> {
+impl<T> Default for RankTree<T> {
     fn default() -> Self {
         Self::Leaf(Vec::new())
     }
 }
 
 impl<T: Copy> Branch<T> {
-    fn new(part: Ranks<T>) -> Option<Self> {
-        Some(Self { first: part.first()?, len: part.len(), part: Arc::new(part) })
+    fn new(node: RankTree<T>) -> Option<Self> {
+        Some(Self { first: node.first()?, len: node.len(), node: Arc::new(node) })
     }
 }
 
-impl<T: Copy> Ranks<T> {
+impl<T: Copy> RankTree<T> {
     /// How many items there are.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Leaf(items) => items.len(),
-            Self::Fork(branches) => branches.iter().map(|branch| branch.len).sum(),
+            Self::Inner(branches) => branches.iter().map(|branch| branch.len).sum(),
         }
     }
 
     fn first(&self) -> Option<T> {
         match self {
             Self::Leaf(items) => items.first().copied(),
-            Self::Fork(branches) => branches.first().map(|branch| branch.first),
+            Self::Inner(branches) => branches.first().map(|branch| branch.first),
         }
     }
 
     /// How many items come before a point of the row; `is_before` tells it of each. Cost: O(log n) questions.
     pub(crate) fn count_before(&self, is_before: impl Fn(&T) -> bool) -> usize {
-        let (mut part, mut passed) = (self, 0);
+        let (mut node, mut skipped) = (self, 0);
         loop {
-            match part {
-                Self::Leaf(items) => return passed + items.partition_point(&is_before),
-                Self::Fork(branches) => {
-                    let begun = branches.partition_point(|branch| is_before(&branch.first));
-                    let Some((last, all)) = branches.get(..begun).and_then(<[_]>::split_last)
+            match node {
+                Self::Leaf(items) => return skipped + items.partition_point(&is_before),
+                Self::Inner(branches) => {
+                    let split = branches.partition_point(|branch| is_before(&branch.first));
+                    let Some((last, preceding)) = branches.get(..split).and_then(<[_]>::split_last)
                     else {
-                        return passed;
+                        return skipped;
                     };
-                    passed += all.iter().map(|branch| branch.len).sum::<usize>();
-                    part = &last.part;
+                    skipped += preceding.iter().map(|branch| branch.len).sum::<usize>();
+                    node = &last.node;
                 }
             }
         }
@@ -76,13 +76,13 @@ impl<T: Copy> Ranks<T> {
 
     /// The leaf with the item at `rank`, and the item's place in it.
     pub(crate) fn leaf(&self, mut rank: usize) -> Option<(&[T], usize)> {
-        let mut part = self;
+        let mut node = self;
         loop {
-            match part {
+            match node {
                 Self::Leaf(items) => return (rank < items.len()).then_some((items, rank)),
-                Self::Fork(branches) => {
-                    let (number, within) = spot(branches, rank, 0)?;
-                    (part, rank) = (&branches.get(number)?.part, within);
+                Self::Inner(branches) => {
+                    let (number, offset) = locate(branches, rank, 0)?;
+                    (node, rank) = (&branches.get(number)?.node, offset);
                 }
             }
         }
@@ -93,54 +93,54 @@ impl<T: Copy> Ranks<T> {
         let mut rest = &[][..];
         std::iter::from_fn(move || {
             if rest.is_empty() {
-                let (leaf, place) = self.leaf(rank)?;
-                rest = leaf.get(place..)?;
+                let (leaf, pos) = self.leaf(rank)?;
+                rest = leaf.get(pos..)?;
                 rank += rest.len();
             }
-            let (first, behind) = rest.split_first()?;
-            rest = behind;
+            let (first, tail) = rest.split_first()?;
+            rest = tail;
             Some(*first)
         })
     }
 
     /// Puts an item before the one at `rank`, or behind all others. Cost: O(log n).
     pub(crate) fn insert(&mut self, rank: usize, item: T) {
-        if let Some(behind) = self.insert_within(rank, item) {
-            let before = std::mem::take(self);
-            *self = Self::Fork([before, behind].into_iter().filter_map(Branch::new).collect());
+        if let Some(right) = self.insert_within(rank, item) {
+            let left = std::mem::take(self);
+            *self = Self::Inner([left, right].into_iter().filter_map(Branch::new).collect());
         }
     }
 
     /// The same; gives the part behind if this one had to be divided.
     fn insert_within(&mut self, rank: usize, item: T) -> Option<Self> {
         match self {
-            Self::Leaf(items) if items.len() < LEAF => {
-                make_space(items, LEAF);
+            Self::Leaf(items) if items.len() < LEAF_MAX => {
+                reserve_one(items, LEAF_MAX);
                 items.insert(rank.min(items.len()), item);
                 None
             }
             Self::Leaf(items) => {
                 // Inserts in ascending order leave full leaves behind.
-                let half = if rank >= LEAF { LEAF } else { LEAF / 2 };
-                let mut behind = Self::Leaf(items.split_off(half));
-                let (part, rank) =
-                    if rank < half { (self, rank) } else { (&mut behind, rank - half) };
-                part.insert_within(rank, item);
-                Some(behind)
+                let half = if rank >= LEAF_MAX { LEAF_MAX } else { LEAF_MAX / 2 };
+                let mut right = Self::Leaf(items.split_off(half));
+                let (node, rank) =
+                    if rank < half { (self, rank) } else { (&mut right, rank - half) };
+                node.insert_within(rank, item);
+                Some(right)
             }
-            Self::Fork(branches) => {
+            Self::Inner(branches) => {
                 let last = branches.len().saturating_sub(1);
-                let (number, within) = spot(branches, rank, 1).unwrap_or((last, usize::MAX));
+                let (number, offset) = locate(branches, rank, 1).unwrap_or((last, usize::MAX));
                 let branch = branches.get_mut(number)?;
-                let part = Arc::make_mut(&mut branch.part);
-                let behind = part.insert_within(within, item).and_then(Branch::new);
-                branch.first = part.first()?;
-                branch.len = branch.len + 1 - behind.as_ref().map_or(0, |behind| behind.len);
-                let behind = behind?;
-                make_space(branches, FORK + 1);
-                branches.insert(number + 1, behind);
-                let half = if number == last { FORK } else { FORK / 2 };
-                (branches.len() > FORK).then(|| Self::Fork(branches.split_off(half)))
+                let node = Arc::make_mut(&mut branch.node);
+                let right = node.insert_within(offset, item).and_then(Branch::new);
+                branch.first = node.first()?;
+                branch.len = branch.len + 1 - right.as_ref().map_or(0, |right| right.len);
+                let right = right?;
+                reserve_one(branches, FANOUT + 1);
+                branches.insert(number + 1, right);
+                let half = if number == last { FANOUT } else { FANOUT / 2 };
+                (branches.len() > FANOUT).then(|| Self::Inner(branches.split_off(half)))
             }
         }
     }
@@ -148,10 +148,10 @@ impl<T: Copy> Ranks<T> {
     /// Takes the item at `rank` out. Cost: O(log n).
     pub(crate) fn remove(&mut self, rank: usize) -> Option<T> {
         let item = self.remove_within(rank)?;
-        while let Self::Fork(branches) = self
+        while let Self::Inner(branches) = self
             && branches.len() < 2
         {
-            let only = branches.pop().map(|branch| Arc::unwrap_or_clone(branch.part));
+            let only = branches.pop().map(|branch| Arc::unwrap_or_clone(branch.node));
             *self = only.unwrap_or_default();
         }
         Some(item)
@@ -160,17 +160,17 @@ impl<T: Copy> Ranks<T> {
     fn remove_within(&mut self, rank: usize) -> Option<T> {
         let branches = match self {
             Self::Leaf(items) => return (rank < items.len()).then(|| items.remove(rank)),
-            Self::Fork(branches) => branches,
+            Self::Inner(branches) => branches,
         };
-        let (number, within) = spot(branches, rank, 0)?;
+        let (number, offset) = locate(branches, rank, 0)?;
         let branch = branches.get_mut(number)?;
-        let part = Arc::make_mut(&mut branch.part);
-        let item = part.remove_within(within)?;
+        let node = Arc::make_mut(&mut branch.node);
+        let item = node.remove_within(offset)?;
         branch.len -= 1;
-        match part.first() {
+        match node.first() {
             Some(first) => {
                 branch.first = first;
-                unite(branches, number);
+                merge_if_small(branches, number);
             }
             None => drop(branches.remove(number)),
         }
@@ -181,16 +181,16 @@ impl<T: Copy> Ranks<T> {
     pub(crate) fn replace(&mut self, rank: usize, item: T) {
         match self {
             Self::Leaf(items) => {
-                if let Some(there) = items.get_mut(rank) {
-                    *there = item;
+                if let Some(slot) = items.get_mut(rank) {
+                    *slot = item;
                 }
             }
-            Self::Fork(branches) => {
-                if let Some((number, within)) = spot(branches, rank, 0)
+            Self::Inner(branches) => {
+                if let Some((number, offset)) = locate(branches, rank, 0)
                     && let Some(branch) = branches.get_mut(number)
                 {
-                    Arc::make_mut(&mut branch.part).replace(within, item);
-                    if within == 0 {
+                    Arc::make_mut(&mut branch.node).replace(offset, item);
+                    if offset == 0 {
                         branch.first = item;
                     }
                 }
@@ -199,28 +199,28 @@ impl<T: Copy> Ranks<T> {
     }
 
     /// How full it is, in parts of 64.
-    fn fill(&self) -> usize {
+    fn occupancy(&self) -> usize {
         match self {
-            Self::Leaf(items) => items.len() * 64 / LEAF,
-            Self::Fork(branches) => branches.len() * 64 / FORK,
+            Self::Leaf(items) => items.len() * 64 / LEAF_MAX,
+            Self::Inner(branches) => branches.len() * 64 / FANOUT,
         }
     }
 
     /// Takes all that stands behind it.
-    fn append(&mut self, behind: Self) {
-        match (self, behind) {
+    fn append(&mut self, right: Self) {
+        match (self, right) {
             (Self::Leaf(items), Self::Leaf(mut more)) => {
                 items.reserve_exact(more.len());
                 items.append(&mut more);
             }
-            (Self::Fork(branches), Self::Fork(mut more)) => branches.append(&mut more),
+            (Self::Inner(branches), Self::Inner(mut more)) => branches.append(&mut more),
             _ => unreachable!("neighbours are equally deep"),
         }
     }
 }
 
 /// The branch with a rank, and the rank within it. With an `end` of 1, the rank behind the last item of a branch is in it too.
-fn spot<T>(branches: &[Branch<T>], mut rank: usize, end: usize) -> Option<(usize, usize)> {
+fn locate<T>(branches: &[Branch<T>], mut rank: usize, end: usize) -> Option<(usize, usize)> {
     branches.iter().enumerate().find_map(|(number, branch)| {
         if rank < branch.len + end {
             return Some((number, rank));
@@ -231,26 +231,26 @@ fn spot<T>(branches: &[Branch<T>], mut rank: usize, end: usize) -> Option<(usize
 }
 
 /// Unites a branch that has become small with a neighbour, if there is space for both.
-fn unite<T: Copy>(branches: &mut Vec<Branch<T>>, number: usize) {
-    let fill = |number: usize| branches.get(number).map(|branch| branch.part.fill());
+fn merge_if_small<T: Copy>(branches: &mut Vec<Branch<T>>, number: usize) {
+    let fill = |number: usize| branches.get(number).map(|branch| branch.node.occupancy());
     if fill(number).is_none_or(|fill| fill >= 16) {
         return;
     }
     let pairs = [Some(number), number.checked_sub(1)].into_iter().flatten();
-    let fits = |one: &usize| fill(*one).zip(fill(*one + 1)).is_some_and(|(a, b)| a + b <= 48);
-    let Some(one) = pairs.into_iter().find(fits) else { return };
-    let behind = branches.remove(one + 1);
-    if let Some(branch) = branches.get_mut(one) {
-        branch.len += behind.len;
-        Arc::make_mut(&mut branch.part).append(Arc::unwrap_or_clone(behind.part));
+    let fits = |left: &usize| fill(*left).zip(fill(*left + 1)).is_some_and(|(a, b)| a + b <= 48);
+    let Some(left) = pairs.into_iter().find(fits) else { return };
+    let right = branches.remove(left + 1);
+    if let Some(branch) = branches.get_mut(left) {
+        branch.len += right.len;
+        Arc::make_mut(&mut branch.node).append(Arc::unwrap_or_clone(right.node));
     }
 }
 
 /// Makes space for one more, and for no more than there may be.
-fn make_space<T>(items: &mut Vec<T>, most: usize) {
+fn reserve_one<T>(items: &mut Vec<T>, max: usize) {
     let len = items.len();
     if len == items.capacity() {
-        items.reserve_exact((len / 2).min(most.saturating_sub(len)).max(1));
+        items.reserve_exact((len / 2).min(max.saturating_sub(len)).max(1));
     }
 }
 
@@ -275,8 +275,8 @@ mod tests {
         let count = || prop_oneof![0..12_u16, 0..6000_u16];
         let step = prop_oneof![
             4 => (index(), count(), any::<bool>())
-                .prop_map(|(place, count, is_up)| Step::Insert(place, count, is_up)),
-            3 => (index(), count()).prop_map(|(place, count)| Step::Remove(place, count)),
+                .prop_map(|(pos, count, ascending)| Step::Insert(pos, count, ascending)),
+            3 => (index(), count()).prop_map(|(pos, count)| Step::Remove(pos, count)),
             2 => index().prop_map(Step::Replace),
             1 => Just(Step::Share),
         ];
@@ -284,31 +284,31 @@ mod tests {
     }
 
     /// Checks the invariants of a part; gives its depth.
-    fn check_part(part: &Ranks<u32>, is_root: bool) -> usize {
-        let branches = match part {
-            Ranks::Leaf(items) => {
-                assert!(items.len() <= LEAF && items.capacity() <= LEAF);
+    fn check_node(node: &RankTree<u32>, is_root: bool) -> usize {
+        let branches = match node {
+            RankTree::Leaf(items) => {
+                assert!(items.len() <= LEAF_MAX && items.capacity() <= LEAF_MAX);
                 return 0;
             }
-            Ranks::Fork(branches) => branches,
+            RankTree::Inner(branches) => branches,
         };
-        assert!(branches.len() <= FORK && branches.len() > usize::from(is_root));
+        assert!(branches.len() <= FANOUT && branches.len() > usize::from(is_root));
         let depths = branches.iter().map(|branch| {
-            assert!(branch.len > 0 && branch.len == branch.part.len());
-            assert_eq!(Some(branch.first), branch.part.first());
-            check_part(&branch.part, false)
+            assert!(branch.len > 0 && branch.len == branch.node.len());
+            assert_eq!(Some(branch.first), branch.node.first());
+            check_node(&branch.node, false)
         });
         let depths: Vec<_> = depths.collect();
         assert!(depths.iter().all(|depth| *depth == depths[0]));
         depths[0] + 1
     }
 
-    fn check(ranks: &Ranks<u32>, model: &[u32]) {
-        check_part(ranks, true);
+    fn check(ranks: &RankTree<u32>, model: &[u32]) {
+        check_node(ranks, true);
         assert_eq!(ranks.len(), model.len());
         let mut rank = 0;
-        while let Some((items, place)) = ranks.leaf(rank) {
-            assert_eq!((place, items), (0, &model[rank..rank + items.len()]));
+        while let Some((items, pos)) = ranks.leaf(rank) {
+            assert_eq!((pos, items), (0, &model[rank..rank + items.len()]));
             assert_eq!(ranks.leaf(rank + items.len() - 1), Some((items, items.len() - 1)));
             rank += items.len();
         }
@@ -319,32 +319,32 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn ranks_are_a_vector_and_what_shares_them_stays(steps in steps()) {
-            let (mut ranks, mut model) = (Ranks::default(), Vec::new());
+        fn behaves_like_a_vec_and_leaves_clones_unchanged(steps in steps()) {
+            let (mut ranks, mut model) = (RankTree::default(), Vec::new());
             let mut shared = Vec::new();
             let mut next = 0_u32;
             for step in steps {
                 match step {
-                    Step::Insert(place, count, is_up) => {
-                        let mut place = place.index(model.len() + 1);
+                    Step::Insert(pos, count, ascending) => {
+                        let mut pos = pos.index(model.len() + 1);
                         for _ in 0..count {
                             next += 1;
-                            ranks.insert(place, next);
-                            model.insert(place, next);
-                            place += usize::from(is_up);
+                            ranks.insert(pos, next);
+                            model.insert(pos, next);
+                            pos += usize::from(ascending);
                         }
                     }
-                    Step::Remove(place, count) => for _ in 0..count {
-                        let place = place.index(model.len() + 1);
-                        let removed = (place < model.len()).then(|| model.remove(place));
-                        prop_assert_eq!(ranks.remove(place), removed);
+                    Step::Remove(pos, count) => for _ in 0..count {
+                        let pos = pos.index(model.len() + 1);
+                        let removed = (pos < model.len()).then(|| model.remove(pos));
+                        prop_assert_eq!(ranks.remove(pos), removed);
                     },
-                    Step::Replace(place) => {
-                        let place = place.index(model.len() + 1);
+                    Step::Replace(pos) => {
+                        let pos = pos.index(model.len() + 1);
                         next += 1;
-                        ranks.replace(place, next);
-                        if let Some(there) = model.get_mut(place) {
-                            *there = next;
+                        ranks.replace(pos, next);
+                        if let Some(slot) = model.get_mut(pos) {
+                            *slot = next;
                         }
                     }
                     Step::Share => shared.push((ranks.clone(), model.clone())),
@@ -358,28 +358,28 @@ mod tests {
     }
 
     #[test]
-    fn a_point_in_a_sorted_row_is_found_and_a_change_copies_one_way_to_a_leaf() {
-        let mut ranks = Ranks::default();
+    fn finds_partition_points_and_copies_one_path_per_change() {
+        let mut ranks = RankTree::default();
         for number in 0..100_000_u32 {
             ranks.insert(usize::MAX, number * 2);
         }
-        assert_eq!(check_part(&ranks, true), 2);
+        assert_eq!(check_node(&ranks, true), 2);
         for number in (0..200_000_u32).step_by(173) {
             let before = usize::try_from(number.div_ceil(2)).unwrap();
             assert_eq!(ranks.count_before(|item| *item < number), before);
         }
         assert_eq!(ranks.count_before(|_| true), 100_000);
         assert_eq!(ranks.count_before(|_| false), 0);
-        let whole = ranks.clone();
+        let original = ranks.clone();
         assert_eq!(ranks.remove(50_000), Some(100_000));
-        let copied = |part: &Ranks<u32>, old: &Ranks<u32>| match (part, old) {
-            (Ranks::Fork(new), Ranks::Fork(old)) => {
+        let copied = |node: &RankTree<u32>, old: &RankTree<u32>| match (node, old) {
+            (RankTree::Inner(new), RankTree::Inner(old)) => {
                 let is_old =
-                    |new: &&Branch<u32>| old.iter().any(|old| Arc::ptr_eq(&old.part, &new.part));
+                    |new: &&Branch<u32>| old.iter().any(|old| Arc::ptr_eq(&old.node, &new.node));
                 new.iter().filter(|new| !is_old(new)).count()
             }
             _ => panic!("so many items do not fit into a leaf"),
         };
-        assert_eq!(copied(&ranks, &whole), 1);
+        assert_eq!(copied(&ranks, &original), 1);
     }
 }

@@ -22,13 +22,13 @@ pub(crate) fn distinct(
 ) -> impl ExactSizeIterator<Item = usize> {
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let mut moved: BTreeMap<usize, usize> = BTreeMap::new();
-    (0..count.min(len)).map(move |place| {
+    (0..count.min(len)).map(move |pos| {
         if count >= len {
-            return place;
+            return pos;
         }
-        let other = place.saturating_add(random.below(len.saturating_sub(place)));
-        let here = moved.remove(&place).unwrap_or(place);
-        if other == place { here } else { moved.insert(other, here).unwrap_or(other) }
+        let other = pos.saturating_add(random.below(len.saturating_sub(pos)));
+        let current = moved.remove(&pos).unwrap_or(pos);
+        if other == pos { current } else { moved.insert(other, current).unwrap_or(other) }
     })
 }
 
@@ -38,12 +38,12 @@ pub(crate) fn repeated(
     mut random: Random,
     len: usize,
     count: u64,
-    show: impl Fn(usize) -> [Option<Reply>; 2],
+    to_reply: impl Fn(usize) -> [Option<Reply>; 2],
 ) -> impl Iterator<Item = Option<Reply>> {
     let mut bytes = 0_usize;
     (0..count.min(REPEATS_MAX)).flat_map(move |_| {
-        let shown = show(random.below(len));
-        for reply in shown.iter().flatten() {
+        let replies = to_reply(random.below(len));
+        for reply in replies.iter().flatten() {
             if let Reply::Bulk(text) = reply {
                 bytes = bytes.saturating_add(text.len());
             }
@@ -54,7 +54,7 @@ pub(crate) fn repeated(
             );
             return [Some(Reply::Error(Error::Text(text.into()))), None];
         }
-        shown
+        replies
     })
 }
 
@@ -69,21 +69,21 @@ mod tests {
 
     proptest! {
         #[test]
-        fn distinct_places_are_distinct_and_in_range(seed: u64, len in 0..300_usize, count in 0..400_u64) {
+        fn picks_are_distinct_and_in_range(seed: u64, len in 0..300_usize, count in 0..400_u64) {
             let picked = distinct(Random::new(seed), len, count).collect::<Vec<_>>();
             let set: BTreeSet<_> = picked.iter().copied().collect();
             prop_assert_eq!(set.len(), picked.len());
             prop_assert_eq!(picked.len(), len.min(usize::try_from(count).unwrap()));
-            prop_assert!(picked.iter().all(|place| *place < len));
+            prop_assert!(picked.iter().all(|pos| *pos < len));
         }
     }
 
     #[test]
-    fn every_place_is_picked_about_as_often() {
+    fn picks_are_uniform() {
         let mut times = [0; 10];
         for seed in 0..3000 {
-            for place in distinct(Random::new(seed), 10, 3) {
-                times[place] += 1;
+            for pos in distinct(Random::new(seed), 10, 3) {
+                times[pos] += 1;
             }
         }
         assert!(times.iter().all(|times| (700..1100).contains(times)), "{times:?}");
@@ -94,8 +94,8 @@ mod tests {
         let large = Bytes::from(vec![0; 1024 * 1024]);
         let draw = |count| {
             let large = large.clone();
-            let show = move |_| [Some(Reply::Bulk(large.clone())), None];
-            repeated(Random::new(1), 1, count, show).flatten().last()
+            let to_reply = move |_| [Some(Reply::Bulk(large.clone())), None];
+            repeated(Random::new(1), 1, count, to_reply).flatten().last()
         };
         assert!(matches!(draw(64), Some(Reply::Bulk(_))));
         assert!(matches!(draw(65), Some(Reply::Error(_))));

@@ -9,10 +9,10 @@ use std::ops::Deref;
 use bytes::Bytes;
 
 use super::chunks::Chunks;
-use super::index::{Index, Mark};
+use super::index::{Index, KeyHash};
 
 /// How many entries are searched one by one, without an index.
-const FEW: usize = 16;
+const LINEAR_SEARCH_MAX: usize = 16;
 
 /// Keys with values, each at a place.
 #[derive(Clone, Debug)]
@@ -49,17 +49,17 @@ impl<V: Clone, K: Clone + Deref<Target = [u8]>> Table<V, K> {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
-        let place = self.place_of(key)?;
-        self.entries.get(place).map(|(_, value)| value)
+        let pos = self.position_of(key)?;
+        self.entries.get(pos).map(|(_, value)| value)
     }
 
     pub(crate) fn contains_key(&self, key: &[u8]) -> bool {
-        self.place_of(key).is_some()
+        self.position_of(key).is_some()
     }
 
     /// The entry at a place, counted from 0.
-    pub(crate) fn get_index(&self, place: usize) -> Option<(&K, &V)> {
-        self.entries.get(place).map(|(key, value)| (key, value))
+    pub(crate) fn get_index(&self, pos: usize) -> Option<(&K, &V)> {
+        self.entries.get(pos).map(|(key, value)| (key, value))
     }
 
     /// All entries in their order.
@@ -69,74 +69,74 @@ impl<V: Clone, K: Clone + Deref<Target = [u8]>> Table<V, K> {
 
     /// Gives a key a value, and gives back the value that it had. A new key goes to the end.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let mark = self.mark_of(&key);
-        if let Some(place) = self.find(mark, &key) {
-            let (_, held) = self.entries.get_mut(place)?;
-            return Some(std::mem::replace(held, value));
+        let hash = self.index_hash(&key);
+        if let Some(pos) = self.find(hash, &key) {
+            let (_, slot) = self.entries.get_mut(pos)?;
+            return Some(std::mem::replace(slot, value));
         }
-        let place = self.len();
-        if let (Some(index), Some(mark)) = (&mut self.index, mark) {
-            index.insert(mark, place);
-            index.fit(place + 1);
+        let pos = self.len();
+        if let (Some(index), Some(hash)) = (&mut self.index, hash) {
+            index.insert(hash, pos);
+            index.rebalance(pos + 1);
         }
         self.key_bytes += key.len();
         self.entries.push_back((key, value));
-        if self.index.is_none() && place >= FEW {
-            let marks: Vec<_> = self.iter().map(|(key, _)| Mark::of(key)).collect();
-            self.index = Some(Box::new(Index::of(marks.into_iter())));
+        if self.index.is_none() && pos >= LINEAR_SEARCH_MAX {
+            let hashes: Vec<_> = self.iter().map(|(key, _)| KeyHash::of(key)).collect();
+            self.index = Some(Box::new(Index::from_hashes(hashes.into_iter())));
         }
         None
     }
 
     /// Removes a key and gives its value; the last key takes its place.
     pub(crate) fn swap_remove(&mut self, key: &[u8]) -> Option<V> {
-        let place = self.place_of(key)?;
-        self.swap_remove_index(place).map(|(_, value)| value)
+        let pos = self.position_of(key)?;
+        self.swap_remove_index(pos).map(|(_, value)| value)
     }
 
     /// Removes the entry at a place and gives it; the last one takes its place.
-    pub(crate) fn swap_remove_index(&mut self, place: usize) -> Option<(K, V)> {
-        let last = self.len().checked_sub(1).filter(|last| place <= *last)?;
+    pub(crate) fn swap_remove_index(&mut self, pos: usize) -> Option<(K, V)> {
+        let last = self.len().checked_sub(1).filter(|last| pos <= *last)?;
         let mut entry = self.entries.pop_back()?;
-        if place < last {
-            let moved = self.mark_of(&entry.0);
-            std::mem::swap(self.entries.get_mut(place)?, &mut entry);
+        if pos < last {
+            let moved = self.index_hash(&entry.0);
+            std::mem::swap(self.entries.get_mut(pos)?, &mut entry);
             if let (Some(index), Some(moved)) = (&mut self.index, moved) {
-                index.remove(Mark::of(&entry.0), place);
-                index.relocate(moved, last, place);
+                index.remove(KeyHash::of(&entry.0), pos);
+                index.relocate(moved, last, pos);
             }
         } else if let Some(index) = &mut self.index {
-            index.remove(Mark::of(&entry.0), place);
+            index.remove(KeyHash::of(&entry.0), pos);
         }
-        if last < FEW / 2 {
+        if last < LINEAR_SEARCH_MAX / 2 {
             self.index = None;
         } else if let Some(index) = &mut self.index {
-            index.fit(last);
+            index.rebalance(last);
         }
         self.key_bytes -= entry.0.len();
         Some(entry)
     }
 
     /// The value at a place, to be written.
-    pub(crate) fn value_mut(&mut self, place: usize) -> Option<&mut V> {
-        self.entries.get_mut(place).map(|(_, value)| value)
+    pub(crate) fn value_mut(&mut self, pos: usize) -> Option<&mut V> {
+        self.entries.get_mut(pos).map(|(_, value)| value)
     }
 
     /// The place of a key, counted from 0.
-    pub(crate) fn place_of(&self, key: &[u8]) -> Option<usize> {
-        self.find(self.mark_of(key), key)
+    pub(crate) fn position_of(&self, key: &[u8]) -> Option<usize> {
+        self.find(self.index_hash(key), key)
     }
 
     /// The mark of a key, if there is an index to look it up in.
-    fn mark_of(&self, key: &[u8]) -> Option<Mark> {
-        self.index.as_ref().map(|_| Mark::of(key))
+    fn index_hash(&self, key: &[u8]) -> Option<KeyHash> {
+        self.index.as_ref().map(|_| KeyHash::of(key))
     }
 
-    fn find(&self, mark: Option<Mark>, key: &[u8]) -> Option<usize> {
-        let (Some(index), Some(mark)) = (&self.index, mark) else {
-            return self.entries.iter().position(|(there, _)| **there == *key);
+    fn find(&self, hash: Option<KeyHash>, key: &[u8]) -> Option<usize> {
+        let (Some(index), Some(hash)) = (&self.index, hash) else {
+            return self.entries.iter().position(|(other, _)| **other == *key);
         };
-        index.find(mark, |place| self.entries.get(place).is_some_and(|(there, _)| **there == *key))
+        index.find(hash, |pos| self.entries.get(pos).is_some_and(|(other, _)| **other == *key))
     }
 }
 
@@ -163,7 +163,7 @@ mod tests {
             4 => (key(), count()).prop_map(|(key, count)| Step::Insert(key, count)),
             2 => (key(), count()).prop_map(|(key, count)| Step::Remove(key, count)),
             2 => (any::<prop::sample::Index>(), count())
-                .prop_map(|(place, count)| Step::RemoveAt(place, count)),
+                .prop_map(|(pos, count)| Step::RemoveAt(pos, count)),
             1 => Just(Step::Share),
         ];
         prop::collection::vec(step, 1..25)
@@ -176,8 +176,8 @@ mod tests {
     fn check(table: &Table<u32>, model: &IndexMap<Bytes, u32>) {
         assert_eq!(table.len(), model.len());
         assert!(table.iter().eq(model.iter()));
-        for place in (0..=model.len()).step_by(97) {
-            assert_eq!(table.get_index(place), model.get_index(place));
+        for pos in (0..=model.len()).step_by(97) {
+            assert_eq!(table.get_index(pos), model.get_index(pos));
         }
         for key in (0..7000).step_by(13).map(key) {
             assert_eq!(table.get(&key), model.get(&key));
@@ -188,7 +188,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn a_table_keeps_the_order_of_an_index_map_and_what_shares_it_stays(steps in steps()) {
+        fn behaves_like_an_index_map_and_leaves_clones_unchanged(steps in steps()) {
             let (mut table, mut model) = (Table::default(), IndexMap::new());
             let mut shared = Vec::new();
             let mut value = 0;
@@ -201,9 +201,9 @@ mod tests {
                     Step::Remove(first, count) => for number in first..first + count {
                         assert_eq!(table.swap_remove(&key(number)), model.swap_remove(&key(number)));
                     },
-                    Step::RemoveAt(place, count) => for _ in 0..count {
-                        let place = place.index(model.len() + 1);
-                        assert_eq!(table.swap_remove_index(place), model.swap_remove_index(place));
+                    Step::RemoveAt(pos, count) => for _ in 0..count {
+                        let pos = pos.index(model.len() + 1);
+                        assert_eq!(table.swap_remove_index(pos), model.swap_remove_index(pos));
                     },
                     Step::Share => shared.push((table.clone(), model.clone())),
                 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 const INLINE_MAX: usize = 22;
 
 /// From how many bytes on the client's own memory is kept and given out.
-const LONG: usize = 1024;
+const LONG_MIN: usize = 1024;
 
 /// Some bytes. A clone copies a few of them at most: a snapshot shares the rest.
 #[derive(Clone)]
@@ -51,12 +51,12 @@ impl Text {
 
 impl From<&[u8]> for Text {
     fn from(bytes: &[u8]) -> Self {
-        let mut place = [0; INLINE_MAX];
-        if let (Ok(len), Some(part)) = (u8::try_from(bytes.len()), place.get_mut(..bytes.len())) {
+        let mut inline = [0; INLINE_MAX];
+        if let (Ok(len), Some(part)) = (u8::try_from(bytes.len()), inline.get_mut(..bytes.len())) {
             part.copy_from_slice(bytes);
-            return Self(Repr::Inline { len, bytes: place });
+            return Self(Repr::Inline { len, bytes: inline });
         }
-        if bytes.len() < LONG {
+        if bytes.len() < LONG_MIN {
             return Self(Repr::Short(bytes.into()));
         }
         Self(Repr::Long(Arc::new(Bytes::copy_from_slice(bytes))))
@@ -65,14 +65,14 @@ impl From<&[u8]> for Text {
 
 impl From<Bytes> for Text {
     fn from(bytes: Bytes) -> Self {
-        if bytes.len() < LONG { bytes[..].into() } else { Self(Repr::Long(Arc::new(bytes))) }
+        if bytes.len() < LONG_MIN { bytes[..].into() } else { Self(Repr::Long(Arc::new(bytes))) }
     }
 }
 
 impl From<&Bytes> for Text {
     fn from(bytes: &Bytes) -> Self {
         // To clone short ones would give them a needless counter.
-        if bytes.len() < LONG { bytes[..].into() } else { bytes.clone().into() }
+        if bytes.len() < LONG_MIN { bytes[..].into() } else { bytes.clone().into() }
     }
 }
 
@@ -125,8 +125,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_of_any_length_come_back_and_keep_their_order() {
-        let lengths = [0, 1, INLINE_MAX, INLINE_MAX + 1, 300, LONG - 1, LONG, 3 * LONG];
+    fn all_lengths_round_trip_and_compare_like_bytes() {
+        let lengths = [0, 1, INLINE_MAX, INLINE_MAX + 1, 300, LONG_MIN - 1, LONG_MIN, 3 * LONG_MIN];
         let all = lengths.map(|length| Bytes::from(vec![b'x'; length]));
         for bytes in &all {
             let text = Text::from(bytes);
@@ -141,10 +141,10 @@ mod tests {
 
     #[test]
     fn long_bytes_are_never_copied() {
-        let bytes = Bytes::from(vec![b'x'; LONG]);
+        let bytes = Bytes::from(vec![b'x'; LONG_MIN]);
         let text = Text::from(&bytes);
-        let places = [text.bytes(), text.clone().into_bytes()].map(|same| same.as_ptr());
-        assert_eq!(places, [bytes.as_ptr(); 2]);
+        let pointers = [text.bytes(), text.clone().into_bytes()].map(|same| same.as_ptr());
+        assert_eq!(pointers, [bytes.as_ptr(); 2]);
         drop(bytes);
         assert!(text.into_bytes().try_into_mut().is_ok(), "somebody else holds them");
     }

@@ -9,35 +9,35 @@ use bytes::Bytes;
 use crate::command::Reply;
 use crate::command::glob::Glob;
 use crate::command::scan::Page;
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 
 /// The largest collection that comes in one page whatever the count. Source: Redis 7.2, `hash-max-listpack-entries`,
 /// `set-max-listpack-entries`.
 pub(crate) const ONE_PAGE_MAX: usize = 128;
 
 /// Gives one page of `len` elements. `element` gives what is matched against the pattern, and what is shown.
-pub(crate) fn walk<const N: usize>(
+pub(crate) fn scan_page<const N: usize>(
     request: &Page,
     len: usize,
     is_one_page: bool,
     element: impl Fn(usize) -> Option<[Bytes; N]> + Send + 'static,
-) -> Gathering {
+) -> LazyReply {
     let (from, to) = if is_one_page {
         (0, len)
     } else {
-        let left = usize::try_from(request.cursor).ok().filter(|left| *left > 0);
-        let to = left.map_or(len, |left| left.min(len));
+        let remaining = usize::try_from(request.cursor).ok().filter(|remaining| *remaining > 0);
+        let to = remaining.map_or(len, |remaining| remaining.min(len));
         (to.saturating_sub(usize::try_from(request.count).unwrap_or(usize::MAX)), to)
     };
     let pattern = request.pattern.clone();
-    let is_wanted = move |shown: &[Bytes; N]| {
-        let name = shown.first().map_or(&b""[..], |name| &name[..]);
+    let is_match = move |items: &[Bytes; N]| {
+        let name = items.first().map_or(&b""[..], |name| &name[..]);
         pattern.as_ref().is_none_or(|pattern| Glob::of_names(pattern).matches(name))
     };
     let elements = (from..to).flat_map(move |step| {
-        let place = if is_one_page { step } else { to - 1 - (step - from) };
-        let shown = element(place).filter(&is_wanted);
-        shown.map_or([const { None }; N], |shown| shown.map(|word| Some(Reply::Bulk(word))))
+        let pos = if is_one_page { step } else { to - 1 - (step - from) };
+        let items = element(pos).filter(&is_match);
+        items.map_or([const { None }; N], |items| items.map(|word| Some(Reply::Bulk(word))))
     });
     page(from as u64, elements)
 }
@@ -45,12 +45,12 @@ pub(crate) fn walk<const N: usize>(
 /// A page with what was found, and the cursor that leads to the next.
 pub(crate) fn page(
     next: u64,
-    found: impl Iterator<Item = Option<Reply>> + Send + 'static,
-) -> Gathering {
+    items: impl Iterator<Item = Option<Reply>> + Send + 'static,
+) -> LazyReply {
     let next = Reply::Bulk(Bytes::from(next.to_string()));
     let finish = |mut replies: Vec<Reply>| {
         let next = replies.pop().unwrap_or(Reply::Nil);
         Reply::Array(vec![next, Reply::Array(replies)])
     };
-    Gathering::new(finish, found.chain(std::iter::once(Some(next))))
+    LazyReply::new(finish, items.chain(std::iter::once(Some(next))))
 }

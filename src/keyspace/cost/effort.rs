@@ -24,17 +24,17 @@ use crate::ids::SessionId;
 use crate::keyspace::Keyspace;
 use crate::keyspace::bound::stakes::Stakes;
 use crate::keyspace::records::access::Reader;
-use crate::keyspace::records::deletions::REMEMBERED;
-use crate::keyspace::records::removed::{PAGE, elements};
+use crate::keyspace::records::deferred_drop::{PAGE_SIZE, elements};
+use crate::keyspace::records::deletions::DELETIONS_MAX;
 use crate::keyspace::records::value::List;
 use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::strings::{hyperloglog, lcs};
 
 /// How many elements of a list are compared in the time that it takes to write one.
-pub(crate) const COMPARED: usize = 16;
+pub(crate) const COMPARES_PER_UNIT: usize = 16;
 
 /// How many bytes of two strings are compared in that time.
-const PLACES: usize = 512;
+const LCS_CELLS_PER_UNIT: usize = 512;
 
 impl Keyspace {
     /// About how many elements applying an entry looks at, writes or answers.
@@ -42,8 +42,8 @@ impl Keyspace {
     pub fn effort(&self, entry: &Entry) -> usize {
         match &entry.action {
             Action::Open { node, .. } => {
-                let twin = self.sessions.iter().find(|(_, open)| open.node == *node);
-                twin.map_or(1, |(session, _)| self.effort_of_end(*session))
+                let existing = self.sessions.iter().find(|(_, open)| open.node == *node);
+                existing.map_or(1, |(session, _)| self.effort_of_end(*session))
             }
             Action::Expire { session } => self.effort_of_end(*session),
             Action::Batch { session, requests, .. } => self.effort_of(*session, requests),
@@ -55,7 +55,9 @@ impl Keyspace {
     /// All that ends with a session.
     fn effort_of_end(&self, session: SessionId) -> usize {
         let owners = self.bound.owners_of(session);
-        owners.filter_map(|owner| Some(self.bound.of(owner)?.len())).fold(1, usize::saturating_add)
+        owners
+            .filter_map(|owner| Some(self.bound.for_owner(owner)?.len()))
+            .fold(1, usize::saturating_add)
     }
 
     /// The same for requests of a session.
@@ -65,7 +67,8 @@ impl Keyspace {
         let mut copied = BTreeSet::new();
         let mut effort = |operation: &'r Operation| {
             let Operation { database, command, .. } = operation;
-            let reader = Reader { keyspace: self, database: *database, at: self.now, notes: None };
+            let reader =
+                Reader { keyspace: self, database: *database, at: self.now, context: None };
             let effort = reader.effort(session, command);
             let is_copied = effort > 1
                 && edited_string(command).is_some_and(|key| !copied.insert((*database, key)));
@@ -119,7 +122,7 @@ impl Reader<'_> {
             }
             Command::Bound(BoundCommand::Release { client }) => {
                 let owner = crate::keyspace::Owner { session, client: *client };
-                self.keyspace.bound.of(owner).map_or(1, BTreeSet::len)
+                self.keyspace.bound.for_owner(owner).map_or(1, BTreeSet::len)
             }
             Command::Bound(BoundCommand::Exchange { fields, .. }) => fields.len(),
             Command::Bound(BoundCommand::SetField { .. })
@@ -141,26 +144,26 @@ impl Reader<'_> {
     }
 
     /// The same, as far as they are wanted.
-    pub(crate) fn some(&self, key: &[u8], wanted: u64) -> usize {
-        self.size(key).min(usize::try_from(wanted).unwrap_or(usize::MAX))
+    pub(crate) fn size_up_to(&self, key: &[u8], max: u64) -> usize {
+        self.size(key).min(usize::try_from(max).unwrap_or(usize::MAX))
     }
 
     /// Picked at random: each once, or as often as is wanted.
-    fn picked(&self, key: &[u8], count: Option<i64>) -> usize {
+    fn sample_size(&self, key: &[u8], count: Option<i64>) -> usize {
         match count {
             None => 1,
             Some(count) if count < 0 => usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX),
-            Some(count) => self.some(key, count.unsigned_abs()),
+            Some(count) => self.size_up_to(key, count.unsigned_abs()),
         }
     }
 
     /// Taken from the first key that has any.
-    fn taken(&self, keys: &[Bytes], count: u64) -> usize {
-        keys.iter().map(|key| self.some(key, count)).find(|some| *some > 0).unwrap_or(1)
+    fn pop_size(&self, keys: &[Bytes], count: u64) -> usize {
+        keys.iter().map(|key| self.size_up_to(key, count)).find(|size| *size > 0).unwrap_or(1)
     }
 
-    fn page(&self, key: &[u8], page: &Page) -> usize {
-        self.some(key, page.count)
+    fn page_size(&self, key: &[u8], page_size: &Page) -> usize {
+        self.size_up_to(key, page_size.count)
     }
 
     fn sizes(&self, keys: &[Bytes]) -> impl Iterator<Item = usize> {
@@ -170,7 +173,7 @@ impl Reader<'_> {
     /// In how many elements of a value owners have a stake.
     fn stakes(&self, key: &[u8]) -> usize {
         let bound = &self.keyspace.bound;
-        if bound.is_empty() { 0 } else { bound.behind(self.database, key).map_or(0, Stakes::len) }
+        if bound.is_empty() { 0 } else { bound.for_key(self.database, key).map_or(0, Stakes::len) }
     }
 
     fn effort_of_string(&self, command: &StringCommand) -> usize {
@@ -185,8 +188,8 @@ impl Reader<'_> {
             StringCommand::Common(Common { keys, .. }) => {
                 let length =
                     |key: &Bytes| self.text(key).ok().flatten().map_or(0, |text| text.len());
-                let places = lcs::places(length(&keys[0]), length(&keys[1]));
-                (places / PLACES).saturating_add(1)
+                let cells = lcs::cell_count(length(&keys[0]), length(&keys[1]));
+                (cells / LCS_CELLS_PER_UNIT).saturating_add(1)
             }
             StringCommand::Set { .. }
             | StringCommand::SetNew { .. }
@@ -201,7 +204,7 @@ impl Reader<'_> {
     /// A string that is copied or lengthened up to a byte.
     fn effort_of_edit(&self, key: &[u8], end: u64) -> usize {
         let end = end.min(self.keyspace.limits.value_max);
-        let pages = usize::try_from(end).unwrap_or(usize::MAX) / PAGE;
+        let pages = usize::try_from(end).unwrap_or(usize::MAX) / PAGE_SIZE;
         self.size(key).max(pages).saturating_add(1)
     }
 
@@ -214,7 +217,7 @@ impl Reader<'_> {
                     FieldStep::Set(field, ..) | FieldStep::Add(field, ..) => field.offset / 8,
                 });
                 let edit = self.effort_of_edit(key, end.max().unwrap_or(0));
-                edit.saturating_add(steps.len() / COMPARED)
+                edit.saturating_add(steps.len() / COMPARES_PER_UNIT)
             }
             BitCommand::Combine { keys, .. } => {
                 let longest = self.sizes(keys).max().unwrap_or(0);
@@ -223,7 +226,9 @@ impl Reader<'_> {
             BitCommand::Count { key, .. } | BitCommand::Find { key, .. } => {
                 self.size(key).saturating_add(1)
             }
-            BitCommand::GetFields { fields, .. } => (fields.len() / COMPARED).saturating_add(1),
+            BitCommand::GetFields { fields, .. } => {
+                (fields.len() / COMPARES_PER_UNIT).saturating_add(1)
+            }
             BitCommand::Get { .. } => 1,
         }
     }
@@ -246,8 +251,8 @@ impl Reader<'_> {
     }
 
     fn effort_of_database(&self, command: &DatabaseCommand) -> usize {
-        let home = self.keyspace.databases.get(usize::from(self.database));
-        let len = home.map_or(0, crate::keyspace::Database::len);
+        let db = self.keyspace.databases.get(usize::from(self.database));
+        let len = db.map_or(0, crate::keyspace::Database::len);
         match command {
             DatabaseCommand::Keys { .. } => len,
             DatabaseCommand::Scan { page, .. } => {
@@ -255,7 +260,7 @@ impl Reader<'_> {
             }
             DatabaseCommand::Flush { .. } | DatabaseCommand::Swap { .. } => {
                 let stakes = self.keyspace.bound.owners().values().map(BTreeSet::len);
-                stakes.fold(len.min(REMEMBERED), usize::saturating_add)
+                stakes.fold(len.min(DELETIONS_MAX), usize::saturating_add)
             }
             DatabaseCommand::Random | DatabaseCommand::Size => 1,
         }
@@ -267,9 +272,9 @@ impl Reader<'_> {
             | SetCommand::Remove { members, .. }
             | SetCommand::ContainsEach { members, .. } => members.len(),
             SetCommand::Members { key } => self.size(key),
-            SetCommand::Pop { key, count } => self.some(key, count.unwrap_or(1)),
-            SetCommand::Random { key, count } => self.picked(key, *count),
-            SetCommand::Scan { key, page } => self.page(key, page),
+            SetCommand::Pop { key, count } => self.size_up_to(key, count.unwrap_or(1)),
+            SetCommand::Random { key, count } => self.sample_size(key, *count),
+            SetCommand::Scan { key, page } => self.page_size(key, page),
             SetCommand::Algebra(
                 AlgebraCommand::Combine { how, keys } | AlgebraCommand::Store { how, keys, .. },
             ) => self.effort_of_combination(*how, keys),
@@ -298,9 +303,9 @@ impl Reader<'_> {
             HashCommand::GetAll { key }
             | HashCommand::Fields { key }
             | HashCommand::Values { key } => self.size(key),
-            HashCommand::Random { key, count, .. } => self.picked(key, *count),
+            HashCommand::Random { key, count, .. } => self.sample_size(key, *count),
             HashCommand::Scan { key, page } | HashCommand::ScanFields { key, page } => {
-                self.page(key, page)
+                self.page_size(key, page)
             }
             HashCommand::Timed(FieldCommand::Set { pairs, .. }) => pairs.len(),
             HashCommand::Timed(
@@ -332,10 +337,10 @@ impl Reader<'_> {
             }
             SortedSetCommand::StoreRange { source: key, query, .. }
             | SortedSetCommand::Range { key, query, .. } => {
-                set(key).map_or(1, |set| set.asked(query).len())
+                set(key).map_or(1, |set| set.query_ranks(query).len())
             }
-            SortedSetCommand::Pop { key, count, .. } => self.some(key, count.unwrap_or(1)),
-            SortedSetCommand::PopFirst { keys, count, .. } => self.taken(keys, *count),
+            SortedSetCommand::Pop { key, count, .. } => self.size_up_to(key, count.unwrap_or(1)),
+            SortedSetCommand::PopFirst { keys, count, .. } => self.pop_size(keys, *count),
             SortedSetCommand::Algebra(
                 SortedAlgebraCommand::Combine { combined, .. }
                 | SortedAlgebraCommand::Store { combined, .. },
@@ -343,8 +348,8 @@ impl Reader<'_> {
             SortedSetCommand::Algebra(SortedAlgebraCommand::CountIntersection { keys, .. }) => {
                 self.effort_of_combination(Combination::Intersection, keys)
             }
-            SortedSetCommand::Random { key, count, .. } => self.picked(key, *count),
-            SortedSetCommand::Scan { key, page } => self.page(key, page),
+            SortedSetCommand::Random { key, count, .. } => self.sample_size(key, *count),
+            SortedSetCommand::Scan { key, page } => self.page_size(key, page),
             SortedSetCommand::Geo(command) => self.effort_of_geo(command),
             SortedSetCommand::Increment { .. }
             | SortedSetCommand::Score { .. }
@@ -357,15 +362,15 @@ impl Reader<'_> {
     fn effort_of_list(&self, command: &ListCommand) -> usize {
         match command {
             ListCommand::Push { elements, .. } => elements.len(),
-            ListCommand::Pop { key, count, .. } => self.some(key, count.unwrap_or(1)),
+            ListCommand::Pop { key, count, .. } => self.size_up_to(key, count.unwrap_or(1)),
             ListCommand::PopFirst { keys, count, .. }
             | ListCommand::Blocking(BlockingCommand::PopFirst { keys, count, .. })
             | ListCommand::Claim(BlockingCommand::PopFirst { keys, count, .. }) => {
-                self.taken(keys, *count)
+                self.pop_size(keys, *count)
             }
             ListCommand::Blocking(BlockingCommand::PopSorted { keys, count, .. })
             | ListCommand::Claim(BlockingCommand::PopSorted { keys, count, .. }) => {
-                self.taken(keys, count.unwrap_or(1))
+                self.pop_size(keys, count.unwrap_or(1))
             }
             ListCommand::Blocking(BlockingCommand::ReadGroup { read, .. }) => {
                 self.effort_of_group_read(read)
@@ -378,7 +383,9 @@ impl Reader<'_> {
             }
             ListCommand::Insert { key, .. }
             | ListCommand::Remove { key, .. }
-            | ListCommand::Position { key, .. } => (self.size(key) / COMPARED).saturating_add(1),
+            | ListCommand::Position { key, .. } => {
+                (self.size(key) / COMPARES_PER_UNIT).saturating_add(1)
+            }
             ListCommand::Settle { confirmed, abandoned } => {
                 confirmed.len().saturating_add(abandoned.len())
             }

@@ -15,23 +15,23 @@ use crate::keyspace::records::shards::Database;
 use crate::keyspace::records::value::{Record, Set, Value};
 
 /// What each part costs beside its bytes.
-pub(crate) const KEY: u64 = 112;
-pub(crate) const DEADLINE: u64 = 72;
-pub(crate) const COLLECTION: u64 = 160;
-pub(crate) const INTEGER: u64 = 8;
-pub(crate) const ELEMENT: u64 = 80;
-pub(crate) const FIELD: u64 = 144;
-pub(crate) const BLOCK: u64 = 128;
-pub(crate) const GROUP: u64 = 1024;
-pub(crate) const CONSUMER: u64 = 256;
-pub(crate) const PENDING: u64 = 96;
-pub(crate) const STAKE: u64 = 512;
-pub(crate) const CLAIM: u64 = 384;
-pub(crate) const FUNCTION: u64 = 384;
+pub(crate) const KEY_COST: u64 = 112;
+pub(crate) const DEADLINE_COST: u64 = 72;
+pub(crate) const COLLECTION_COST: u64 = 160;
+pub(crate) const INTEGER_COST: u64 = 8;
+pub(crate) const ELEMENT_COST: u64 = 80;
+pub(crate) const FIELD_COST: u64 = 144;
+pub(crate) const BLOCK_COST: u64 = 128;
+pub(crate) const GROUP_COST: u64 = 1024;
+pub(crate) const CONSUMER_COST: u64 = 256;
+pub(crate) const PENDING_COST: u64 = 96;
+pub(crate) const STAKE_COST: u64 = 512;
+pub(crate) const CLAIM_COST: u64 = 384;
+pub(crate) const FUNCTION_COST: u64 = 384;
 
 /// What `count` parts cost that have `bytes` together.
-pub(crate) const fn parts(count: usize, each: u64, bytes: usize) -> u64 {
-    (count as u64).saturating_mul(each).saturating_add(bytes as u64)
+pub(crate) const fn cost_of(count: usize, overhead: u64, bytes: usize) -> u64 {
+    (count as u64).saturating_mul(overhead).saturating_add(bytes as u64)
 }
 
 /// Tells whether Colyseus needs a key to list rooms and to match players. Such keys may use the reserve.
@@ -44,7 +44,7 @@ pub(crate) fn is_reserved(key: &[u8]) -> bool {
 /// A size in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
-    pub(crate) all: u64,
+    pub(crate) total: u64,
     /// The part of it in keys that may use the reserve.
     pub(crate) reserved: u64,
 }
@@ -52,7 +52,7 @@ pub(crate) struct Footprint {
 impl Footprint {
     /// So many bytes in one key.
     pub(crate) fn of(key: &[u8], bytes: u64) -> Self {
-        Self { all: bytes, reserved: if is_reserved(key) { bytes } else { 0 } }
+        Self { total: bytes, reserved: if is_reserved(key) { bytes } else { 0 } }
     }
 
     /// Notes that a key, or a part of it, has another size than before.
@@ -60,7 +60,7 @@ impl Footprint {
         if before == after {
             return;
         }
-        self.all = self.all.saturating_add(after).saturating_sub(before);
+        self.total = self.total.saturating_add(after).saturating_sub(before);
         if is_reserved(key) {
             self.reserved = self.reserved.saturating_add(after).saturating_sub(before);
         }
@@ -72,7 +72,7 @@ impl Add for Footprint {
 
     fn add(self, other: Self) -> Self {
         let reserved = self.reserved.saturating_add(other.reserved);
-        Self { all: self.all.saturating_add(other.all), reserved }
+        Self { total: self.total.saturating_add(other.total), reserved }
     }
 }
 
@@ -88,23 +88,25 @@ impl Value {
         let elements = match self {
             Self::String(text) => return text.len() as u64,
             Self::Set(set) => match &**set {
-                Set::Integers(numbers) => parts(numbers.len(), INTEGER, 0),
-                Set::Members(members) => parts(members.len(), ELEMENT, members.key_bytes()),
+                Set::Integers(numbers) => cost_of(numbers.len(), INTEGER_COST, 0),
+                Set::Members(members) => cost_of(members.len(), ELEMENT_COST, members.key_bytes()),
             },
             Self::Hash(hash) => hash.footprint(),
             Self::List(list) => list.footprint(),
             Self::Sorted(set) => set.footprint(),
             Self::Stream(stream) => stream.footprint(),
         };
-        elements.saturating_add(COLLECTION)
+        elements.saturating_add(COLLECTION_COST)
     }
 }
 
 impl Record {
     /// Its size with its key. Cost: O(1).
     pub(crate) fn footprint(&self, key: &[u8]) -> u64 {
-        let deadline = self.deadline().map_or(0, |_| parts(1, DEADLINE, key.len()));
-        parts(1, KEY, key.len()).saturating_add(deadline).saturating_add(self.value.footprint())
+        let deadline = self.deadline().map_or(0, |_| cost_of(1, DEADLINE_COST, key.len()));
+        cost_of(1, KEY_COST, key.len())
+            .saturating_add(deadline)
+            .saturating_add(self.value.footprint())
     }
 }
 
@@ -125,15 +127,15 @@ impl AllKeys {
     /// The largest keys, the largest first. Cost: O(keys).
     pub(crate) fn largest(self, count: usize) -> Vec<KeySize> {
         let mut largest: Vec<KeySize> = Vec::new();
-        for (database, home) in (0_u8..).zip(self.0) {
+        for (database, db) in (0_u8..).zip(self.0) {
             // A shard is dropped when it was searched, so that writes need not copy it.
-            for shard in home.shards {
+            for shard in db.shards {
                 for (key, record) in shard.iter() {
                     let bytes = record.footprint(key);
-                    let place = largest.partition_point(|other| other.bytes >= bytes);
-                    if place < count {
+                    let pos = largest.partition_point(|other| other.bytes >= bytes);
+                    if pos < count {
                         let (key, kind) = (key.bytes(), record.value.type_name());
-                        largest.insert(place, KeySize { database, key, kind, bytes });
+                        largest.insert(pos, KeySize { database, key, kind, bytes });
                         largest.truncate(count);
                     }
                 }
@@ -145,10 +147,10 @@ impl AllKeys {
 
 impl Keyspace {
     pub(in crate::keyspace) fn footprint(&self) -> Footprint {
-        let all = self.bound.footprint().saturating_add(self.claims.footprint());
-        let all = all.saturating_add(self.libraries.footprint());
-        let others = Footprint { all, reserved: 0 };
-        self.databases.iter().map(|home| home.footprint).fold(others, Add::add)
+        let total = self.bound.footprint().saturating_add(self.claims.footprint());
+        let total = total.saturating_add(self.libraries.footprint());
+        let others = Footprint { total, reserved: 0 };
+        self.databases.iter().map(|db| db.footprint).fold(others, Add::add)
     }
 
     /// Shares all keys. Cost: O(shards).

@@ -7,7 +7,8 @@
 use bytes::Bytes;
 
 use super::footprint::{
-    BLOCK, COLLECTION, CONSUMER, ELEMENT, FIELD, Footprint, GROUP, KEY, PENDING, STAKE, parts,
+    BLOCK_COST, COLLECTION_COST, CONSUMER_COST, ELEMENT_COST, FIELD_COST, Footprint, GROUP_COST,
+    KEY_COST, PENDING_COST, STAKE_COST, cost_of,
 };
 use crate::command::blocking::BlockingCommand;
 use crate::command::conditional::ConditionalCommand;
@@ -23,10 +24,10 @@ use crate::keyspace::records::value::{Record, Value};
 use crate::keyspace::streams::entries::Stream;
 
 /// The bytes of a counter. An integer has 20 at most, and few floats have more.
-const NUMBER: usize = 20;
+const COUNTER_LEN: usize = 20;
 
 /// The most bytes that a stream needs for the ID of an entry, or for the lengths of a field and its value.
-const ENTRY_PART: u64 = 32;
+const ENTRY_OVERHEAD: u64 = 32;
 
 /// Estimates commands.
 #[derive(Clone, Copy)]
@@ -44,16 +45,16 @@ impl<'a> Growth<'a> {
             Command::String(command) => return self.string(command),
             Command::Counter(
                 CounterCommand::Add { key, .. } | CounterCommand::AddFloat { key, .. },
-            ) => Some((key, self.key(key).saturating_add(NUMBER as u64))),
+            ) => Some((key, self.key(key).saturating_add(COUNTER_LEN as u64))),
             Command::Hash(command) => self.hash(command),
             Command::Bound(BoundCommand::SetField { key, field, value }) => {
                 Some(self.fields(key, [(field, value.len())]))
             }
             Command::Bound(BoundCommand::Exchange { key, fields }) => {
-                let more = fields.iter().map(|it| {
+                let growth = fields.iter().map(|it| {
                     it.value.as_ref().map_or(0, Bytes::len).saturating_sub(it.held.len()) as u64
                 });
-                Some((key, sum(more)))
+                Some((key, sum(growth)))
             }
             Command::Set(SetCommand::Add { key, members }) => Some(self.elements(key, members)),
             Command::SortedSet(SortedSetCommand::Add { key, members, .. }) => {
@@ -124,7 +125,7 @@ impl<'a> Growth<'a> {
             | GroupCommand::CreateConsumer { key, group, consumer } = &**command
         {
             let forced = if let GroupCommand::Claim { ids, is_forced: true, .. } = &**command {
-                parts(ids.len(), PENDING, 0)
+                cost_of(ids.len(), PENDING_COST, 0)
             } else {
                 0
             };
@@ -140,7 +141,7 @@ impl<'a> Growth<'a> {
         let stream = self.state.and_then(|state| state.collection::<Stream>(key).ok()?);
         let group = stream.and_then(|stream| stream.groups.get(group));
         let is_new = group.is_some_and(|group| group.consumer(name).is_none());
-        if is_new { parts(1, CONSUMER, name.len()) } else { 0 }
+        if is_new { cost_of(1, CONSUMER_COST, name.len()) } else { 0 }
     }
 
     fn string(self, command: &StringCommand) -> Footprint {
@@ -188,7 +189,7 @@ impl<'a> Growth<'a> {
             }
             HashCommand::Increment { key, field, .. }
             | HashCommand::IncrementFloat { key, field, .. } => {
-                Some(self.fields(key, [(field, NUMBER)]))
+                Some(self.fields(key, [(field, COUNTER_LEN)]))
             }
             HashCommand::Get { .. }
             | HashCommand::GetEach { .. }
@@ -208,12 +209,12 @@ impl<'a> Growth<'a> {
 
     fn stream(self, command: &StreamCommand) -> Option<(&Bytes, u64)> {
         if let StreamCommand::Add { key, fields, .. } = command {
-            let each = fields.iter().map(|(a, b)| parts(1, ENTRY_PART, a.len() + b.len()));
-            return Some((key, sum(each.chain([self.key(key), BLOCK, ENTRY_PART]))));
+            let sizes = fields.iter().map(|(a, b)| cost_of(1, ENTRY_OVERHEAD, a.len() + b.len()));
+            return Some((key, sum(sizes.chain([self.key(key), BLOCK_COST, ENTRY_OVERHEAD]))));
         }
         let StreamCommand::Group(command) = command else { return None };
         let GroupCommand::Create { key, group, .. } = &**command else { return None };
-        Some((key, parts(1, GROUP, group.len()).saturating_add(self.key(key))))
+        Some((key, cost_of(1, GROUP_COST, group.len()).saturating_add(self.key(key))))
     }
 
     fn record(self, key: &[u8]) -> Option<&'a Record> {
@@ -222,19 +223,23 @@ impl<'a> Growth<'a> {
 
     /// What a key needs before it holds anything, unless it is there.
     fn key(self, key: &[u8]) -> u64 {
-        if self.record(key).is_some() { 0 } else { parts(1, KEY + COLLECTION, key.len()) }
+        if self.record(key).is_some() {
+            0
+        } else {
+            cost_of(1, KEY_COST + COLLECTION_COST, key.len())
+        }
     }
 
     /// What it takes to bind a new value.
-    pub(crate) const fn stake(self, key: &[u8], element: usize) -> u64 {
-        if self.is_bound { parts(1, STAKE, key.len() + element) } else { 0 }
+    pub(crate) const fn stake(self, key: &[u8], element_len: usize) -> u64 {
+        if self.is_bound { cost_of(1, STAKE_COST, key.len() + element_len) } else { 0 }
     }
 
     /// What a value of `size` bytes needs in place of the one behind a key.
     pub(crate) fn text(self, key: &[u8], size: u64) -> Footprint {
         let bytes = match self.record(key) {
             Some(old) => size.saturating_sub(old.value.footprint()),
-            None => sum([parts(1, KEY, key.len()), size, self.stake(key, 0)]),
+            None => sum([cost_of(1, KEY_COST, key.len()), size, self.stake(key, 0)]),
         };
         Footprint::of(key, bytes)
     }
@@ -246,12 +251,14 @@ impl<'a> Growth<'a> {
     ) -> (&'k Bytes, u64) {
         let value = self.record(key).map(|record| &record.value);
         let hash = if let Some(Value::Hash(hash)) = value { Some(hash) } else { None };
-        let each =
+        let sizes =
             fields.into_iter().map(|(field, size)| match hash.and_then(|it| it.get(field)) {
                 Some(old) => size.saturating_sub(old.len()) as u64,
-                None => sum([parts(1, FIELD, field.len() + size), self.stake(key, field.len())]),
+                None => {
+                    sum([cost_of(1, FIELD_COST, field.len() + size), self.stake(key, field.len())])
+                }
             });
-        (key, sum(each.chain([self.key(key)])))
+        (key, sum(sizes.chain([self.key(key)])))
     }
 
     fn elements<'k>(
@@ -259,7 +266,8 @@ impl<'a> Growth<'a> {
         key: &'k Bytes,
         elements: impl IntoIterator<Item = &'k Bytes>,
     ) -> (&'k Bytes, u64) {
-        let cost = |it: &Bytes| sum([parts(1, ELEMENT, it.len()), self.stake(key, it.len())]);
+        let cost =
+            |it: &Bytes| sum([cost_of(1, ELEMENT_COST, it.len()), self.stake(key, it.len())]);
         (key, sum(elements.into_iter().map(cost).chain([self.key(key)])))
     }
 }

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use super::footprint::{Footprint, PENDING, parts};
+use super::footprint::{Footprint, PENDING_COST, cost_of};
 use super::growth::Growth;
 use crate::command::entry::Binding;
 use crate::command::settings::Setting;
@@ -14,10 +14,10 @@ use crate::command::stream_group::GroupRead;
 use crate::command::{Command, Error, Operation, Reply, StreamId};
 use crate::keyspace::Keyspace;
 use crate::keyspace::records::access::{Reader, Writer};
-use crate::keyspace::records::removed;
+use crate::keyspace::records::deferred_drop;
 use crate::keyspace::records::value::Value;
 use crate::keyspace::streams::entries::Stream;
-use crate::keyspace::streams::stream::most;
+use crate::keyspace::streams::stream::count_limit;
 
 /// The keys of matchmaking may always take this part of the limit, however large the others are.
 pub(in crate::keyspace) const RESERVE_DIVISOR: u64 = 8;
@@ -49,11 +49,11 @@ pub(crate) enum Allowance {
     /// Up to this size: a script that has begun to write.
     UpTo(u64),
     /// Without a limit: the writes of a script, which were judged when it ran.
-    Any,
+    Unlimited,
 }
 
 /// The error, if a reply says that the state is full.
-pub(crate) fn refusal_in(reply: &Reply) -> Option<&Error> {
+pub(crate) fn oom_error(reply: &Reply) -> Option<&Error> {
     let Reply::Error(error @ Error::Text(text)) = reply else { return None };
     text.starts_with(OOM).then_some(error)
 }
@@ -66,17 +66,17 @@ impl Keyspace {
     /// The size of the state and its limit. Cost: O(1).
     #[must_use]
     pub fn usage(&self) -> Usage {
-        Usage { used: self.footprint().all, limit: self.state_max() }
+        Usage { used: self.footprint().total, limit: self.state_max() }
     }
 
     pub(in crate::keyspace) fn state_max(&self) -> Option<u64> {
         let shared = self.shared.as_ref()?;
-        let chosen = Some(shared.in_effect.get(Setting::StateMax)).filter(|bytes| *bytes > 0);
-        chosen.or(Some(shared.capacity.state_max)).filter(|bytes| *bytes < u64::MAX)
+        let configured = Some(shared.in_effect.get(Setting::StateMax)).filter(|bytes| *bytes > 0);
+        configured.or(Some(shared.capacity.state_max)).filter(|bytes| *bytes < u64::MAX)
     }
 
     /// Does something with another allowance.
-    pub(in crate::keyspace) fn allowing<R>(
+    pub(in crate::keyspace) fn with_allowance<R>(
         &mut self,
         allowance: Allowance,
         run: impl FnOnce(&mut Self) -> R,
@@ -99,10 +99,10 @@ impl Keyspace {
         &self,
         operations: &[Operation],
     ) -> Result<(), Error> {
-        let each = operations.iter().map(|Operation { binding, command, .. }| {
+        let sizes = operations.iter().map(|Operation { binding, command, .. }| {
             Growth { state: None, is_bound: *binding != Binding::None }.added(command)
         });
-        self.check_growth(each.sum(), |limit| limit)
+        self.check_growth(sizes.sum(), |limit| limit)
     }
 
     /// Refuses growth beyond what `ceiling` makes of the limit.
@@ -111,23 +111,23 @@ impl Keyspace {
         needed: Footprint,
         ceiling: fn(u64) -> u64,
     ) -> Result<(), Error> {
-        let Some(limit) = self.state_max().filter(|_| needed.all > 0) else { return Ok(()) };
+        let Some(limit) = self.state_max().filter(|_| needed.total > 0) else { return Ok(()) };
         let ceiling = match self.allowance {
             Allowance::Limit | Allowance::Admitted => ceiling(limit),
             Allowance::UpTo(size) => size,
-            Allowance::Any => return Ok(()),
+            Allowance::Unlimited => return Ok(()),
         };
         let used = self.footprint();
         let after = used + needed;
         let is_in_reserve =
-            needed.reserved == needed.all && after.reserved <= limit / RESERVE_DIVISOR;
-        if after.all <= ceiling || is_in_reserve {
+            needed.reserved == needed.total && after.reserved <= limit / RESERVE_DIVISOR;
+        if after.total <= ceiling || is_in_reserve {
             return Ok(());
         }
-        if self.can_evict_for(needed.all, after.all) {
+        if self.can_evict_for(needed.total, after.total) {
             return Ok(());
         }
-        let (used, needed) = (used.all, needed.all);
+        let (used, needed) = (used.total, needed.total);
         Err(Error::Text(format!(
             "{OOM} The state has {used} bytes, this needs {needed} more, and the limit is {limit}; delete keys or raise cluster.state_max"
         ).into()))
@@ -163,7 +163,8 @@ impl Writer<'_> {
         let can_be_bound = matches!(value, Value::Set(_) | Value::Sorted(_) | Value::Hash(_));
         // Each stake has the name of its element once more.
         let stakes = match growth.is_bound && can_be_bound {
-            true => parts(removed::elements(value), growth.stake(key, 0), 0).saturating_add(size),
+            true => cost_of(deferred_drop::elements(value), growth.stake(key, 0), 0)
+                .saturating_add(size),
             false => 0,
         };
         self.check_text(key, size.saturating_add(stakes))
@@ -171,22 +172,24 @@ impl Writer<'_> {
 
     /// Refuses a read for a group, if the entries that become pending do not fit.
     pub(crate) fn check_group_read(&self, read: &GroupRead) -> Result<(), Error> {
-        let each = read.keys.iter().zip(&read.after).map(|(key, after)| {
-            let is_kept = after.is_none() && !read.no_ack;
-            let news = if is_kept { self.reader().count_news(key, read) } else { 0 };
+        let sizes = read.keys.iter().zip(&read.after).map(|(key, after)| {
+            let adds_pending = after.is_none() && !read.no_ack;
+            let new = if adds_pending { self.reader().count_new(key, read) } else { 0 };
             let consumer = self.growth().consumer(key, &read.group, &read.consumer);
-            Footprint::of(key, parts(news, PENDING, 0).saturating_add(consumer))
+            Footprint::of(key, cost_of(new, PENDING_COST, 0).saturating_add(consumer))
         });
-        self.keyspace.check_growth(each.sum(), with_margin)
+        self.keyspace.check_growth(sizes.sum(), with_margin)
     }
 }
 
 impl Reader<'_> {
     /// About how many new entries a read gets of one stream.
-    fn count_news(&self, key: &Bytes, read: &GroupRead) -> usize {
+    fn count_new(&self, key: &Bytes, read: &GroupRead) -> usize {
         let Ok(Some(stream)) = self.collection::<Stream>(key) else { return 0 };
         let group = stream.groups.get(&read.group);
-        let behind = group.filter(|group| stream.last_id().is_some_and(|last| last > group.last));
-        behind.map_or(0, |group| stream.count_about(group.last, StreamId::MAX, most(read.count)))
+        let lagging = group.filter(|group| stream.last_id().is_some_and(|last| last > group.last));
+        lagging.map_or(0, |group| {
+            stream.estimate_count(group.last, StreamId::MAX, count_limit(read.count))
+        })
     }
 }

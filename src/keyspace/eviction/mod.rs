@@ -1,19 +1,19 @@
 //! Eviction: which keys may go when the state is at its limit, and their removal.
 //!
-//! The leader chooses keys ahead of the writes (`choice.rs`) by their use (`uses.rs`), and logs
+//! The leader chooses keys ahead of the writes (`victims.rs`) by their use (`access_stats.rs`), and logs
 //! them. If a request still ends above the limit, every node evicts the same further keys, chosen
 //! by the state alone. Invariants: no key with bound state is evicted; keys are evicted between
 //! requests, never inside a transaction or a script; the recorded uses never decide what an entry
 //! does.
 
-mod choice;
-pub(super) mod uses;
+pub(super) mod access_stats;
+mod victims;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use self::uses::Uses;
+use self::access_stats::AccessStats;
 use super::cost::footprint::is_reserved;
 use super::cost::quota::RESERVE_DIVISOR;
 use super::random::Random;
@@ -31,9 +31,9 @@ const SAMPLES: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct Eviction {
     /// When and how often keys were used, while the policy needs that. Forks share it.
-    pub(super) uses: Option<Arc<Uses>>,
+    pub(super) accesses: Option<Arc<AccessStats>>,
     /// Whether this is a fork that tries entries before they are committed.
-    pub(super) is_ahead: bool,
+    pub(super) is_speculative: bool,
     /// The size of the state when the current request began, if keys will be evicted at its end.
     size_before: Option<u64>,
     /// How many keys were evicted since the number was last taken.
@@ -42,7 +42,7 @@ pub(super) struct Eviction {
 
 impl Eviction {
     pub(super) fn fork(&self) -> Self {
-        Self { uses: self.uses.clone(), is_ahead: true, ..Self::default() }
+        Self { accesses: self.accesses.clone(), is_speculative: true, ..Self::default() }
     }
 }
 
@@ -51,7 +51,7 @@ impl Keyspace {
     pub(crate) fn eviction_policy(&self) -> EvictionPolicy {
         let shared = self.shared.as_ref().filter(|_| self.level >= Level::V0_3);
         let number = shared.map(|shared| shared.in_effect.get(Setting::EvictionPolicy));
-        number.and_then(EvictionPolicy::of).unwrap_or_default()
+        number.and_then(EvictionPolicy::from_number).unwrap_or_default()
     }
 
     /// The limit, if keys are evicted at it. The replica of a Redis evicts only what that Redis deletes.
@@ -71,11 +71,11 @@ impl Keyspace {
     }
 
     /// Begins or ends the recording of uses, as the policy needs it.
-    pub(super) fn follow_policy(&mut self) {
+    pub(super) fn sync_access_stats(&mut self) {
         let by = self.eviction_policy().criterion();
         let by = by.filter(|by| matches!(by, Criterion::Recency | Criterion::Frequency));
-        if by != self.eviction.uses.as_ref().map(|uses| uses.criterion) {
-            self.eviction.uses = by.map(|by| Arc::new(Uses::new(by)));
+        if by != self.eviction.accesses.as_ref().map(|stats| stats.criterion) {
+            self.eviction.accesses = by.map(|by| Arc::new(AccessStats::new(by)));
         }
     }
 
@@ -83,10 +83,10 @@ impl Keyspace {
     fn may_evict(&self, database: u8, key: &[u8], record: &Record) -> bool {
         let is_in_reserve =
             || self.footprint().reserved <= self.state_max().unwrap_or(0) / RESERVE_DIVISOR;
-        let is_spared = self.eviction_policy().is_volatile() && record.deadline().is_none()
-            || self.bound.behind(database, key).is_some()
+        let is_exempt = self.eviction_policy().is_volatile() && record.deadline().is_none()
+            || self.bound.for_key(database, key).is_some()
             || is_reserved(key) && is_in_reserve();
-        !is_spared
+        !is_exempt
     }
 
     /// Tells whether a write that needs so many bytes may bring the state above the limit, to the size `after`, because keys will
@@ -114,7 +114,7 @@ impl Keyspace {
         effects: &mut Effects,
     ) -> Reply {
         let revision = self.revision;
-        self.eviction.size_before = self.eviction_limit().map(|_| self.footprint().all);
+        self.eviction.size_before = self.eviction_limit().map(|_| self.footprint().total);
         let reply = self.request(session, request, effects);
         self.changes.request = None;
         if let Some((before, limit)) = self.eviction.size_before.take().zip(self.eviction_limit()) {
@@ -128,7 +128,7 @@ impl Keyspace {
     fn evict_down_to(&mut self, size: u64, revision: u64) {
         let mut random = Random::new(revision);
         let by_deadline = self.eviction_policy() == EvictionPolicy::VolatileTtl;
-        while self.footprint().all > size {
+        while self.footprint().total > size {
             let sample = self.sample(SAMPLES, random.bits(), &|_| false);
             let first = sample.into_iter().min_by_key(|(_, _, record)| {
                 let due = record.deadline().filter(|_| by_deadline).map(|it| self.clocks().due(it));
@@ -160,8 +160,8 @@ impl Keyspace {
         let record = self.take(database, key);
         if record.as_ref().is_some_and(|record| self.is_live(record)) {
             self.eviction.count = self.eviction.count.saturating_add(1);
-            self.notifications.note(database, key, What::Evicted);
+            self.notifications.emit(database, key, What::Evicted);
         }
-        self.removed.record(record);
+        self.removed.add_record(record);
     }
 }

@@ -21,22 +21,22 @@ pub(crate) enum Deadline {
 /// A deadline or none in eight bytes instead of sixteen, for records: twice its time, and one more if that is Unix time. Deadlines
 /// that clients can give fit 63 bits, and later ones are taken for the last one that does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Until(u64);
+pub(crate) struct PackedDeadline(u64);
 
-impl Until {
+impl PackedDeadline {
     const TIME_MAX: u64 = u64::MAX >> 1;
 
     pub(crate) const fn deadline(self) -> Option<Deadline> {
         let at = Timestamp::from_millis(self.0 >> 1);
         match self.0 {
             0 => None,
-            kept if kept % 2 == 0 => Some(Deadline::Steady(at)),
+            bits if bits % 2 == 0 => Some(Deadline::Steady(at)),
             _ => Some(Deadline::Unix(at)),
         }
     }
 }
 
-impl From<Option<Deadline>> for Until {
+impl From<Option<Deadline>> for PackedDeadline {
     fn from(deadline: Option<Deadline>) -> Self {
         Self(match deadline {
             None => 0,
@@ -64,7 +64,7 @@ impl Clocks {
     }
 
     /// The replicated clock and Unix time.
-    pub(crate) fn both(self) -> (Timestamp, Timestamp) {
+    pub(crate) fn steady_and_unix(self) -> (Timestamp, Timestamp) {
         (self.steady, self.to_unix(self.steady))
     }
 
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_correction_of_unix_time_moves_absolute_deadlines_alone() {
+    fn unix_time_correction_moves_only_absolute_deadlines() {
         let before =
             Clocks { steady: at(1_000), offset: Some(UnixOffset::from_millis(500)), expires: true };
         let (after, until) =
@@ -134,19 +134,19 @@ mod tests {
     }
 
     #[test]
-    fn a_record_keeps_any_deadline_that_a_client_can_give() {
-        let most = i64::MAX.unsigned_abs();
-        let times = [1, 2, 1_800_000_000_000, most - 1, most].map(at);
+    fn packed_deadline_round_trips() {
+        let max = i64::MAX.unsigned_abs();
+        let times = [1, 2, 1_800_000_000_000, max - 1, max].map(at);
         let deadlines = times.into_iter().flat_map(|at| [Deadline::Steady(at), Deadline::Unix(at)]);
         for deadline in deadlines.chain([Deadline::Unix(at(0))]).map(Some).chain([None]) {
-            assert_eq!(Until::from(deadline).deadline(), deadline);
+            assert_eq!(PackedDeadline::from(deadline).deadline(), deadline);
         }
-        let beyond = Until::from(Some(Deadline::Steady(at(u64::MAX)))).deadline();
-        assert_eq!(beyond, Some(Deadline::Steady(at(most))));
+        let beyond = PackedDeadline::from(Some(Deadline::Steady(at(u64::MAX)))).deadline();
+        assert_eq!(beyond, Some(Deadline::Steady(at(max))));
     }
 
     #[test]
-    fn without_a_word_about_unix_time_both_kinds_are_the_same() {
+    fn without_an_offset_all_deadlines_are_steady() {
         let clocks = Clocks { steady: at(1_000), offset: None, expires: true };
         assert_eq!(clocks.deadline(Expiry::At(1_600)), Deadline::Steady(at(1_600)));
         assert_eq!(clocks.instant(Deadline::Steady(at(7))), at(7));

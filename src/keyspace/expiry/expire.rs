@@ -15,12 +15,12 @@ impl Reader<'_> {
         let clocks = self.clocks();
         Ok(Reply::Integer(match command {
             ExpireCommand::Left { key, unit } => {
-                let left = |deadline| clocks.due(deadline).since(clocks.steady);
-                in_unit(self.record(key), *unit, |deadline| left(deadline).as_millis())
+                let ttl = |deadline| clocks.due(deadline).since(clocks.steady);
+                ttl_reply(self.record(key), *unit, |deadline| ttl(deadline).as_millis())
             }
             ExpireCommand::Instant { key, unit } => {
                 let instant = |deadline| clocks.instant(deadline).as_millis();
-                in_unit(self.record(key), *unit, |deadline| instant(deadline).into())
+                ttl_reply(self.record(key), *unit, |deadline| instant(deadline).into())
             }
             ExpireCommand::Set { .. } | ExpireCommand::Clear { .. } => {
                 unreachable!("a write does not reach the reader")
@@ -52,13 +52,13 @@ impl Writer<'_> {
         };
         let clocks = self.clocks();
         let deadline = clocks.deadline(expiry);
-        is_replaced(clocks, replace, record.deadline(), deadline)
+        may_replace(clocks, replace, record.deadline(), deadline)
             && self.set_deadline(key, Some(deadline))
     }
 }
 
 /// Tells whether a deadline, or none, is one that another replaces.
-pub(crate) fn is_replaced(
+pub(crate) fn may_replace(
     clocks: Clocks,
     replace: Replace,
     old: Option<Deadline>,
@@ -78,14 +78,14 @@ pub(crate) fn is_replaced(
 }
 
 /// What is said of a key's deadline in milliseconds: -2 without a key, -1 without a deadline, seconds to the nearest.
-fn in_unit(record: Option<&Record>, unit: Unit, tell: impl FnOnce(Deadline) -> u128) -> i64 {
+fn ttl_reply(record: Option<&Record>, unit: Unit, to_millis: impl FnOnce(Deadline) -> u128) -> i64 {
     let Some(record) = record else {
         return -2;
     };
     let Some(deadline) = record.deadline() else {
         return -1;
     };
-    let millis = tell(deadline);
+    let millis = to_millis(deadline);
     let number = match unit {
         Unit::Milliseconds => millis,
         Unit::Seconds => millis.saturating_add(500) / 1000,

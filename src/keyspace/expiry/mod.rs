@@ -1,5 +1,5 @@
 //! Expiry: deadlines, the commands that set them, and the removal of expired keys and fields.
 
 pub(super) mod deadline;
-pub(super) mod due;
 pub(super) mod expire;
+pub(super) mod sweep;

@@ -11,8 +11,8 @@ use crate::command::string::{Condition, Lifetime};
 use crate::command::{Error, HashCommand, Reply};
 use crate::keyspace::What;
 use crate::keyspace::expiry::deadline::{Clocks, Deadline};
-use crate::keyspace::expiry::expire::is_replaced;
-use crate::keyspace::records::access::{Change, Missing, Reader, Writer};
+use crate::keyspace::expiry::expire::may_replace;
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 use crate::keyspace::records::value::Hash;
 
 /// What is said of a field that is not there.
@@ -30,15 +30,17 @@ struct Outcome {
 }
 
 impl Reader<'_> {
-    pub(crate) fn timed(&self, command: &FieldCommand) -> Result<Reply, Error> {
+    pub(crate) fn field_command(&self, command: &FieldCommand) -> Result<Reply, Error> {
         match command {
             FieldCommand::Left { key, fields, unit } => {
-                self.tell(key, fields, *unit, |clocks, at| {
+                self.field_deadlines(key, fields, *unit, |clocks, at| {
                     clocks.due(at).since(clocks.steady).as_millis()
                 })
             }
             FieldCommand::Instant { key, fields, unit } => {
-                self.tell(key, fields, *unit, |clocks, at| clocks.instant(at).as_millis().into())
+                self.field_deadlines(key, fields, *unit, |clocks, at| {
+                    clocks.instant(at).as_millis().into()
+                })
             }
             FieldCommand::Expire { .. }
             | FieldCommand::Persist { .. }
@@ -49,27 +51,27 @@ impl Reader<'_> {
     }
 
     /// Tells of the deadline of each field in milliseconds, or in seconds, rounded up.
-    fn tell(
+    fn field_deadlines(
         &self,
         key: &Bytes,
         fields: &[Bytes],
         unit: Unit,
-        tell: fn(Clocks, Deadline) -> u128,
+        to_millis: fn(Clocks, Deadline) -> u128,
     ) -> Result<Reply, Error> {
         let (hash, clocks) = (self.hash_at(key)?, self.clocks());
-        let one = |field: &Bytes| {
+        let reply_for = |field: &Bytes| {
             let Some(hash) = hash.filter(|hash| hash.live(field, clocks).is_some()) else {
                 return NO_FIELD;
             };
             let Some(deadline) = hash.deadline(field) else { return NO_DEADLINE };
-            let millis = tell(clocks, deadline);
+            let millis = to_millis(clocks, deadline);
             let number = match unit {
                 Unit::Milliseconds => millis,
                 Unit::Seconds => millis.div_ceil(1000),
             };
             Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
         };
-        Ok(Reply::Array(fields.iter().map(one).collect()))
+        Ok(Reply::Array(fields.iter().map(reply_for).collect()))
     }
 }
 
@@ -88,7 +90,7 @@ impl Writer<'_> {
             return;
         }
         let removed =
-            self.edit(key, Missing::Leave, Some(What::FieldsExpired), |hash: &mut Hash| {
+            self.edit(key, IfMissing::Skip, Some(What::FieldsExpired), |hash: &mut Hash| {
                 due.iter().for_each(|field| drop(hash.swap_remove(field)));
                 Ok(((), Change::Changed))
             });
@@ -96,7 +98,7 @@ impl Writer<'_> {
         due.iter().for_each(|field| self.unbind(key, field));
     }
 
-    pub(crate) fn timed(&mut self, command: &FieldCommand) -> Result<Reply, Error> {
+    pub(crate) fn field_command(&mut self, command: &FieldCommand) -> Result<Reply, Error> {
         match command {
             FieldCommand::Expire { key, fields, expiry, replace } => {
                 let deadline = Some(self.clocks().deadline(*expiry));
@@ -118,7 +120,7 @@ impl Writer<'_> {
             }
             FieldCommand::Take { key, fields } => self.fields_take(key, fields),
             FieldCommand::Left { .. } | FieldCommand::Instant { .. } => {
-                self.reader().timed(command)
+                self.reader().field_command(command)
             }
         }
     }
@@ -131,43 +133,44 @@ impl Writer<'_> {
         deadline: Option<Deadline>,
         replace: Replace,
     ) -> Result<Reply, Error> {
-        let there = self.reader().collection::<Hash>(key)?;
+        let existing = self.reader().collection::<Hash>(key)?;
         let is_touched = |hash: &Hash| match deadline {
             Some(_) => fields.iter().any(|field| hash.contains_key(field)),
             None => fields.iter().any(|field| hash.deadline(field).is_some()),
         };
-        if !there.is_some_and(is_touched) {
-            let reply = |field: &Bytes| match there {
+        if !existing.is_some_and(is_touched) {
+            let reply = |field: &Bytes| match existing {
                 Some(hash) if hash.contains_key(field) => NO_DEADLINE,
                 _ => NO_FIELD,
             };
             return Ok(Reply::Array(fields.iter().map(reply).collect()));
         }
         let clocks = self.clocks();
-        let mut done = Outcome::default();
-        self.edit(key, Missing::Leave, None, |hash: &mut Hash| {
+        let mut outcome = Outcome::default();
+        self.edit(key, IfMissing::Skip, None, |hash: &mut Hash| {
             for field in fields {
-                let reply = one_expires(hash, field, deadline, replace, clocks, &mut done);
-                done.replies.push(reply);
+                let reply =
+                    set_field_deadline(hash, field, deadline, replace, clocks, &mut outcome);
+                outcome.replies.push(reply);
             }
-            Ok(((), Change::when(done.is_changed || !done.removed.is_empty())))
+            Ok(((), Change::when(outcome.is_changed || !outcome.removed.is_empty())))
         })?;
         let changed = if deadline.is_some() { What::ExpireFields } else { What::PersistFields };
-        self.note_fields(key, &done, changed);
-        Ok(Reply::Array(done.replies))
+        self.notify_fields(key, &outcome, changed);
+        Ok(Reply::Array(outcome.replies))
     }
 
     /// Notes what became of fields, and forgets whose those were that went.
-    fn note_fields(&mut self, key: &Bytes, done: &Outcome, changed: What) {
-        if !done.removed.is_empty() {
-            self.note(key, What::DeleteFields);
-            done.removed.iter().for_each(|field| self.unbind(key, field));
+    fn notify_fields(&mut self, key: &Bytes, outcome: &Outcome, changed: What) {
+        if !outcome.removed.is_empty() {
+            self.notify(key, What::DeleteFields);
+            outcome.removed.iter().for_each(|field| self.unbind(key, field));
         }
-        if done.is_changed {
-            self.note(key, changed);
+        if outcome.is_changed {
+            self.notify(key, changed);
         }
-        if !done.removed.is_empty() && self.reader().record(key).is_none() {
-            self.note(key, What::Delete);
+        if !outcome.removed.is_empty() && self.reader().record(key).is_none() {
+            self.notify(key, What::Delete);
         }
     }
 
@@ -178,17 +181,17 @@ impl Writer<'_> {
         condition: Condition,
         lifetime: Lifetime,
     ) -> Result<Reply, Error> {
-        let there = self.reader().collection::<Hash>(key)?;
-        let has = |field: &Bytes| there.is_some_and(|hash| hash.contains_key(field));
-        let holds = match condition {
+        let existing = self.reader().collection::<Hash>(key)?;
+        let has = |field: &Bytes| existing.is_some_and(|hash| hash.contains_key(field));
+        let is_met = match condition {
             Condition::Always => true,
             Condition::Missing => !pairs.iter().any(|(field, _)| has(field)),
             Condition::Present => pairs.iter().all(|(field, _)| has(field)),
         };
-        if !holds {
+        if !is_met {
             return Ok(Reply::flag(false));
         }
-        let (is_new, clocks) = (there.is_none(), self.clocks());
+        let (is_new, clocks) = (existing.is_none(), self.clocks());
         let deadline = match lifetime {
             Lifetime::Until(expiry) => Some(clocks.deadline(expiry)),
             Lifetime::Endless | Lifetime::Keep => None,
@@ -196,9 +199,9 @@ impl Writer<'_> {
         let is_due = deadline.is_some_and(|deadline| clocks.has_passed(deadline));
         if is_due && is_new {
             // Then it is there for no moment here, and for one in Redis.
-            self.note(key, What::New);
+            self.notify(key, What::New);
         }
-        self.edit(key, Missing::Create, None, |hash: &mut Hash| {
+        self.edit(key, IfMissing::Create, None, |hash: &mut Hash| {
             for (field, value) in pairs {
                 if is_due {
                     hash.swap_remove(field);
@@ -211,41 +214,41 @@ impl Writer<'_> {
             }
             Ok(((), Change::Changed))
         })?;
-        self.note(key, What::SetFields);
+        self.notify(key, What::SetFields);
         let fields = pairs.iter().map(|(field, _)| field);
         let removed = if is_due { fields.cloned().collect() } else { Vec::new() };
         let is_changed = deadline.is_some() && !is_due;
-        let done = Outcome { is_changed, removed, ..Outcome::default() };
-        self.note_fields(key, &done, What::ExpireFields);
-        if !is_due && !self.is_plain() {
+        let outcome = Outcome { is_changed, removed, ..Outcome::default() };
+        self.notify_fields(key, &outcome, What::ExpireFields);
+        if !is_due && !self.can_skip_stakes() {
             pairs.iter().for_each(|(field, _)| self.bind_value(key, Some(field)));
         }
         Ok(Reply::flag(true))
     }
 
     fn fields_take(&mut self, key: &Bytes, fields: &[Bytes]) -> Result<Reply, Error> {
-        let there = self.reader().collection::<Hash>(key)?;
-        if !there.is_some_and(|hash| fields.iter().any(|field| hash.contains_key(field))) {
+        let existing = self.reader().collection::<Hash>(key)?;
+        if !existing.is_some_and(|hash| fields.iter().any(|field| hash.contains_key(field))) {
             return Ok(Reply::Array(vec![Reply::Nil; fields.len()]));
         }
-        let taken =
-            self.edit(key, Missing::Leave, Some(What::DeleteFields), |hash: &mut Hash| {
+        let values =
+            self.edit(key, IfMissing::Skip, Some(What::DeleteFields), |hash: &mut Hash| {
                 let take = |field: &Bytes| Reply::bulk_or_nil(hash.swap_remove(field));
                 Ok((fields.iter().map(take).collect(), Change::Changed))
             })?;
         fields.iter().for_each(|field| self.unbind(key, field));
-        Ok(Reply::Array(taken.unwrap_or_default()))
+        Ok(Reply::Array(values.unwrap_or_default()))
     }
 }
 
 /// Gives one field another deadline, or none, and tells what became of it.
-fn one_expires(
+fn set_field_deadline(
     hash: &mut Hash,
     field: &Bytes,
     deadline: Option<Deadline>,
     replace: Replace,
     clocks: Clocks,
-    done: &mut Outcome,
+    outcome: &mut Outcome,
 ) -> Reply {
     if !hash.contains_key(field) {
         return NO_FIELD;
@@ -256,18 +259,18 @@ fn one_expires(
             return NO_DEADLINE;
         }
         hash.set_deadline(field, None);
-        done.is_changed = true;
+        outcome.is_changed = true;
         return Reply::Integer(1);
     };
-    if !is_replaced(clocks, replace, old, new) {
+    if !may_replace(clocks, replace, old, new) {
         return Reply::Integer(0);
     }
     if clocks.has_passed(new) {
         hash.swap_remove(field);
-        done.removed.push(field.clone());
+        outcome.removed.push(field.clone());
         return Reply::Integer(2);
     }
     hash.set_deadline(field, deadline);
-    done.is_changed = true;
+    outcome.is_changed = true;
     Reply::Integer(1)
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::command::sorted_set::Span;
 use crate::keyspace::collections::table::Table;
-use crate::keyspace::cost::footprint::{FIELD, parts};
+use crate::keyspace::cost::footprint::{FIELD_COST, cost_of};
 use crate::keyspace::expiry::deadline::{Clocks, Deadline};
 use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::time::Timestamp;
@@ -21,13 +21,13 @@ pub(crate) struct Hash {
     /// How many bytes the values have together.
     value_bytes: usize,
     /// None while no field expires.
-    due: Option<Box<Due>>,
+    deadlines: Option<Box<FieldDeadlines>>,
 }
 
 /// Which fields are due when: those by the replicated clock, and those by Unix time. A sorted set shares what is not written, as the
 /// fields do.
 #[derive(Clone, Debug, Default)]
-struct Due {
+struct FieldDeadlines {
     steady: SortedSet,
     unix: SortedSet,
 }
@@ -59,7 +59,7 @@ const fn time(score: f64) -> Timestamp {
     Timestamp::from_millis(score as u64)
 }
 
-impl Due {
+impl FieldDeadlines {
     fn len(&self) -> usize {
         self.steady.len().saturating_add(self.unix.len())
     }
@@ -76,14 +76,14 @@ impl Due {
     }
 
     /// How many fields have expired by these clocks.
-    fn expired(&self, clocks: Clocks) -> usize {
+    fn expired_count(&self, clocks: Clocks) -> usize {
         if !clocks.expires {
             return 0;
         }
         let count = |set: &SortedSet, now: Timestamp| {
             set.ranks(&Span::Scores(Bound::Unbounded, Bound::Included(score(now)))).len()
         };
-        let (steady, unix) = clocks.both();
+        let (steady, unix) = clocks.steady_and_unix();
         count(&self.steady, steady).saturating_add(count(&self.unix, unix))
     }
 }
@@ -95,8 +95,10 @@ impl Hash {
     }
 
     pub(crate) fn footprint(&self) -> u64 {
-        let due = self.due.as_ref().map_or(0, |due| due.steady.footprint() + due.unix.footprint());
-        parts(self.len(), FIELD, self.fields.key_bytes() + self.value_bytes).saturating_add(due)
+        let due =
+            self.deadlines.as_ref().map_or(0, |due| due.steady.footprint() + due.unix.footprint());
+        cost_of(self.len(), FIELD_COST, self.fields.key_bytes() + self.value_bytes)
+            .saturating_add(due)
     }
 
     /// All fields that are there, expired ones included.
@@ -137,45 +139,45 @@ impl Hash {
 
     /// Tells whether any field expires.
     pub(crate) const fn has_deadlines(&self) -> bool {
-        self.due.is_some()
+        self.deadlines.is_some()
     }
 
     pub(crate) fn deadline(&self, field: &[u8]) -> Option<Deadline> {
-        let due = self.due.as_ref()?;
+        let due = self.deadlines.as_ref()?;
         let steady = due.steady.score(field).map(|score| Deadline::Steady(time(score)));
         steady.or_else(|| due.unix.score(field).map(|score| Deadline::Unix(time(score))))
     }
 
     /// Gives a field another deadline, or none. One that is not there gets none.
     pub(crate) fn set_deadline(&mut self, field: &[u8], deadline: Option<Deadline>) {
-        if let Some(due) = &mut self.due {
+        if let Some(due) = &mut self.deadlines {
             due.remove(field);
         }
         if let Some(deadline) = deadline.filter(|_| self.fields.contains_key(field)) {
-            let due = self.due.get_or_insert_default();
+            let due = self.deadlines.get_or_insert_default();
             match deadline {
                 Deadline::Steady(at) => due.steady.insert(field, score(at)),
                 Deadline::Unix(at) => due.unix.insert(field, score(at)),
             };
         }
-        if self.due.as_ref().is_some_and(|due| due.len() == 0) {
-            self.due = None;
+        if self.deadlines.as_ref().is_some_and(|due| due.len() == 0) {
+            self.deadlines = None;
         }
     }
 
     /// The earliest deadlines of its fields.
     pub(crate) fn first_due(&self) -> FirstDue {
-        self.due.as_ref().map_or([None; 2], |due| due.first())
+        self.deadlines.as_ref().map_or([None; 2], |due| due.first())
     }
 
     /// How many fields have expired by these clocks.
-    pub(crate) fn expired(&self, clocks: Clocks) -> usize {
-        self.due.as_ref().map_or(0, |due| due.expired(clocks))
+    pub(crate) fn expired_count(&self, clocks: Clocks) -> usize {
+        self.deadlines.as_ref().map_or(0, |due| due.expired_count(clocks))
     }
 
     /// One of the fields that have expired, the earliest of its kind.
     pub(crate) fn next_expired(&self, clocks: Clocks) -> Option<Bytes> {
-        let due = self.due.as_ref()?;
+        let due = self.deadlines.as_ref()?;
         let sets = [&due.steady, &due.unix].into_iter().zip(due.first());
         let mut expired = sets.filter(|(_, at)| at.is_some_and(|at| clocks.has_passed(at)));
         let (set, _) = expired.next()?;
@@ -188,9 +190,9 @@ impl Hash {
     }
 
     /// Tells whether all fields have expired, so that nothing is there.
-    pub(crate) fn is_gone(&self, clocks: Clocks) -> bool {
-        self.due.as_ref().is_some_and(|due| {
-            due.len() == self.fields.len() && due.expired(clocks) == self.fields.len()
+    pub(crate) fn is_all_expired(&self, clocks: Clocks) -> bool {
+        self.deadlines.as_ref().is_some_and(|due| {
+            due.len() == self.fields.len() && due.expired_count(clocks) == self.fields.len()
         })
     }
 
@@ -200,7 +202,7 @@ impl Hash {
     }
 
     /// The field at a place, counted from 0, unless it has expired.
-    pub(crate) fn live_at(&self, place: usize, clocks: Clocks) -> Option<(&Bytes, &Bytes)> {
-        self.fields.get_index(place).filter(|(field, _)| !self.has_expired(field, clocks))
+    pub(crate) fn live_at(&self, pos: usize, clocks: Clocks) -> Option<(&Bytes, &Bytes)> {
+        self.fields.get_index(pos).filter(|(field, _)| !self.has_expired(field, clocks))
     }
 }

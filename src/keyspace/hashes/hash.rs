@@ -13,10 +13,10 @@ use crate::command::number::Float;
 use crate::command::scan::Page;
 use crate::command::{Error, HashCommand, Reply};
 use crate::keyspace::What;
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 use crate::keyspace::collections::{sample, walk};
 use crate::keyspace::expiry::deadline::Clocks;
-use crate::keyspace::records::access::{Change, Missing, Reader, Writer};
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 use crate::keyspace::records::value::Hash;
 
 impl<'a> Reader<'a> {
@@ -38,7 +38,7 @@ impl<'a> Reader<'a> {
                 Ok(Reply::flag(hash.is_some_and(|hash| hash.live(field, clocks).is_some())))
             }
             HashCommand::Length { key } => {
-                let live = |hash: &Arc<Hash>| hash.len().saturating_sub(hash.expired(clocks));
+                let live = |hash: &Arc<Hash>| hash.len().saturating_sub(hash.expired_count(clocks));
                 Ok(Reply::count(self.hash_at(key)?.map_or(0, live)))
             }
             HashCommand::Fields { key } => Ok(self.hash_fields(key)?.reply()),
@@ -53,7 +53,7 @@ impl<'a> Reader<'a> {
             HashCommand::Random { key, count: Some(count), with_values } => {
                 Ok(self.hash_sample(key, *count, *with_values)?.reply())
             }
-            HashCommand::Timed(command) => self.timed(command),
+            HashCommand::Timed(command) => self.field_command(command),
             HashCommand::Set { .. }
             | HashCommand::SetIfAbsent { .. }
             | HashCommand::Delete { .. }
@@ -67,38 +67,41 @@ impl<'a> Reader<'a> {
     /// The hash behind a key. It is noted if a field has expired that the log has not yet declared gone.
     pub(crate) fn hash_at(&self, key: &[u8]) -> Result<Option<&'a Arc<Hash>>, Error> {
         let hash = self.shared::<Hash>(key)?;
-        let expired = |clocks| hash.map_or(0, |hash| hash.expired(clocks));
+        let expired = |clocks| hash.map_or(0, |hash| hash.expired_count(clocks));
         if hash.is_some_and(|hash| hash.has_deadlines())
             && expired(self.clocks()) > expired(self.keyspace.clocks())
         {
-            self.note_overdue();
+            self.mark_overdue();
         }
         Ok(hash)
     }
 
     /// The same to be read later, with what the clocks say now.
-    fn hash_now(&self, key: &[u8]) -> Result<(Arc<Hash>, Clocks), Error> {
+    fn hash_snapshot(&self, key: &[u8]) -> Result<(Arc<Hash>, Clocks), Error> {
         Ok((self.hash_at(key)?.cloned().unwrap_or_default(), self.clocks()))
     }
 
-    fn hash_scan(&self, key: &Bytes, page: &Page) -> Result<Gathering, Error> {
-        let (hash, clocks) = self.hash_now(key)?;
+    fn hash_scan(&self, key: &Bytes, page: &Page) -> Result<LazyReply, Error> {
+        let (hash, clocks) = self.hash_snapshot(key)?;
         let len = hash.len();
-        let pair = move |place| {
-            hash.live_at(place, clocks).map(|(field, value)| [field.clone(), value.clone()])
+        let pair = move |pos| {
+            hash.live_at(pos, clocks).map(|(field, value)| [field.clone(), value.clone()])
         };
-        Ok(walk::walk(page, len, len <= walk::ONE_PAGE_MAX, pair))
+        Ok(walk::scan_page(page, len, len <= walk::ONE_PAGE_MAX, pair))
     }
 
-    fn field_scan(&self, key: &Bytes, page: &Page) -> Result<Gathering, Error> {
-        let (hash, clocks) = self.hash_now(key)?;
+    fn field_scan(&self, key: &Bytes, page: &Page) -> Result<LazyReply, Error> {
+        let (hash, clocks) = self.hash_snapshot(key)?;
         let len = hash.len();
-        let field = move |place| hash.live_at(place, clocks).map(|(field, _)| [field.clone()]);
-        Ok(walk::walk(page, len, len <= walk::ONE_PAGE_MAX, field))
+        let field = move |pos| hash.live_at(pos, clocks).map(|(field, _)| [field.clone()]);
+        Ok(walk::scan_page(page, len, len <= walk::ONE_PAGE_MAX, field))
     }
 
     /// The answer to a command with as many elements as the client likes.
-    pub(crate) fn gather_hash(&self, command: &HashCommand) -> Option<Result<Gathering, Error>> {
+    pub(crate) fn lazy_hash_reply(
+        &self,
+        command: &HashCommand,
+    ) -> Option<Result<LazyReply, Error>> {
         if let HashCommand::GetAll { key } = command {
             Some(self.hash_all(key))
         } else if let HashCommand::Fields { key } = command {
@@ -116,53 +119,50 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn hash_all(&self, key: &[u8]) -> Result<Gathering, Error> {
-        let (hash, clocks) = self.hash_now(key)?;
-        let words = (0..hash.len().saturating_mul(2)).map(move |word| {
-            let (field, value) = hash.live_at(word / 2, clocks)?;
-            Some(Reply::Bulk(if word % 2 == 0 { field.clone() } else { value.clone() }))
+    fn hash_all(&self, key: &[u8]) -> Result<LazyReply, Error> {
+        let (hash, clocks) = self.hash_snapshot(key)?;
+        let items = (0..hash.len().saturating_mul(2)).map(move |index| {
+            let (field, value) = hash.live_at(index / 2, clocks)?;
+            Some(Reply::Bulk(if index % 2 == 0 { field.clone() } else { value.clone() }))
         });
-        Ok(Gathering::new(Reply::Map, words))
+        Ok(LazyReply::new(Reply::Map, items))
     }
 
-    fn hash_fields(&self, key: &[u8]) -> Result<Gathering, Error> {
-        let (hash, clocks) = self.hash_now(key)?;
-        let fields = (0..hash.len()).map(move |place| {
-            hash.live_at(place, clocks).map(|(field, _)| Reply::Bulk(field.clone()))
-        });
-        Ok(Gathering::new(Reply::Array, fields))
+    fn hash_fields(&self, key: &[u8]) -> Result<LazyReply, Error> {
+        let (hash, clocks) = self.hash_snapshot(key)?;
+        let fields = (0..hash.len())
+            .map(move |pos| hash.live_at(pos, clocks).map(|(field, _)| Reply::Bulk(field.clone())));
+        Ok(LazyReply::new(Reply::Array, fields))
     }
 
-    fn hash_values(&self, key: &[u8]) -> Result<Gathering, Error> {
-        let (hash, clocks) = self.hash_now(key)?;
-        let values = (0..hash.len()).map(move |place| {
-            hash.live_at(place, clocks).map(|(_, value)| Reply::Bulk(value.clone()))
-        });
-        Ok(Gathering::new(Reply::Array, values))
+    fn hash_values(&self, key: &[u8]) -> Result<LazyReply, Error> {
+        let (hash, clocks) = self.hash_snapshot(key)?;
+        let values = (0..hash.len())
+            .map(move |pos| hash.live_at(pos, clocks).map(|(_, value)| Reply::Bulk(value.clone())));
+        Ok(LazyReply::new(Reply::Array, values))
     }
 
     fn hash_random(&self, key: &Bytes) -> Result<Reply, Error> {
-        let (hash, clocks) = self.hash_now(key)?;
+        let (hash, clocks) = self.hash_snapshot(key)?;
         let (start, len) = (self.random().below(hash.len()), hash.len());
         // The next one if that has expired.
-        let mut fields =
-            (start..len).chain(0..start).filter_map(|place| hash.live_at(place, clocks));
+        let mut fields = (start..len).chain(0..start).filter_map(|pos| hash.live_at(pos, clocks));
         Ok(Reply::bulk_or_nil(fields.next().map(|(field, _)| field.clone())))
     }
 
-    fn hash_sample(&self, key: &Bytes, count: i64, with_values: bool) -> Result<Gathering, Error> {
+    fn hash_sample(&self, key: &Bytes, count: i64, with_values: bool) -> Result<LazyReply, Error> {
         let shape = if with_values { Reply::Pairs } else { Reply::Array };
-        let (hash, clocks) = self.hash_now(key)?;
+        let (hash, clocks) = self.hash_snapshot(key)?;
         let (random, len, wanted) = (self.random(), hash.len(), count.unsigned_abs());
-        let show = move |place| {
-            let (field, value) = hash.live_at(place, clocks).unzip();
+        let to_reply = move |pos| {
+            let (field, value) = hash.live_at(pos, clocks).unzip();
             let value = value.filter(|_| with_values);
             [field, value].map(|word| word.cloned().map(Reply::Bulk))
         };
         Ok(if count < 0 && len > 0 {
-            Gathering::new(shape, sample::repeated(random, len, wanted, show))
+            LazyReply::new(shape, sample::repeated(random, len, wanted, to_reply))
         } else {
-            Gathering::new(shape, sample::distinct(random, len, wanted).flat_map(show))
+            LazyReply::new(shape, sample::distinct(random, len, wanted).flat_map(to_reply))
         })
     }
 }
@@ -171,7 +171,7 @@ impl Writer<'_> {
     pub(crate) fn hash(&mut self, command: &HashCommand) -> Result<Reply, Error> {
         self.expire_named(command);
         match command {
-            HashCommand::Timed(command) => self.timed(command),
+            HashCommand::Timed(command) => self.field_command(command),
             HashCommand::Set { key, pairs, reply_ok } => self.hash_set(key, pairs, *reply_ok),
             HashCommand::SetIfAbsent { key, field, value } => {
                 self.hash_set_if_absent(key, field, value)
@@ -204,7 +204,7 @@ impl Writer<'_> {
         reply_ok: bool,
     ) -> Result<Reply, Error> {
         let added = self.hash_put(key, pairs, What::SetFields)?;
-        if !self.is_plain() {
+        if !self.can_skip_stakes() {
             pairs.iter().for_each(|(field, _)| self.bind_value(key, Some(field)));
         }
         Ok(if reply_ok { Reply::Ok } else { Reply::count(added) })
@@ -218,13 +218,13 @@ impl Writer<'_> {
         what: What,
     ) -> Result<usize, Error> {
         // A number that is changed by an amount keeps its deadline.
-        let keeps = what != What::SetFields;
-        let added = self.edit(key, Missing::Create, Some(what), |hash: &mut Hash| {
+        let keep_ttl = what != What::SetFields;
+        let added = self.edit(key, IfMissing::Create, Some(what), |hash: &mut Hash| {
             let mut added = 0;
             for (field, value) in pairs {
                 let (field, value) = (field.clone(), value.clone());
                 let old =
-                    if keeps { hash.replace(field, value) } else { hash.insert(field, value) };
+                    if keep_ttl { hash.replace(field, value) } else { hash.insert(field, value) };
                 added += usize::from(old.is_none());
             }
             Ok((added, Change::Changed))
@@ -238,22 +238,24 @@ impl Writer<'_> {
         field: &Bytes,
         value: &Bytes,
     ) -> Result<Reply, Error> {
-        let there = self.reader().collection::<Hash>(key)?;
-        if there.is_some_and(|hash| hash.contains_key(field)) {
+        let existing = self.reader().collection::<Hash>(key)?;
+        if existing.is_some_and(|hash| hash.contains_key(field)) {
             return Ok(Reply::Integer(0));
         }
         self.hash_set(key, &[(field.clone(), value.clone())], false)
     }
 
     /// Sets a field, unless it is another node's.
-    pub(crate) fn hash_set_own(
+    pub(crate) fn hash_set_unless_foreign(
         &mut self,
         key: &Bytes,
         field: &Bytes,
         value: &Bytes,
     ) -> Result<Reply, Error> {
-        let there = self.reader().collection::<Hash>(key)?;
-        if there.is_some_and(|hash| hash.contains_key(field)) && self.is_of_another(key, field) {
+        let existing = self.reader().collection::<Hash>(key)?;
+        if existing.is_some_and(|hash| hash.contains_key(field))
+            && self.is_bound_elsewhere(key, field)
+        {
             return Ok(Reply::Nil);
         }
         self.hash_set(key, &[(field.clone(), value.clone())], false)
@@ -265,43 +267,43 @@ impl Writer<'_> {
         key: &Bytes,
         fields: &[Exchange],
     ) -> Result<Reply, Error> {
-        let there = self.reader().collection::<Hash>(key)?;
-        let holds = |one: &&Exchange| {
-            there.and_then(|hash| hash.get(&one.field)).is_some_and(|held| *held == one.held)
+        let existing = self.reader().collection::<Hash>(key)?;
+        let is_match = |swap: &&Exchange| {
+            existing.and_then(|hash| hash.get(&swap.field)).is_some_and(|value| *value == swap.held)
         };
         let mut pairs = IndexMap::new();
-        let mut gone = IndexSet::new();
-        for Exchange { field, value, .. } in fields.iter().filter(holds) {
+        let mut deleted = IndexSet::new();
+        for Exchange { field, value, .. } in fields.iter().filter(is_match) {
             // Each field once: what it holds afterwards is not what was expected.
-            if !pairs.contains_key(field) && !gone.contains(field) {
+            if !pairs.contains_key(field) && !deleted.contains(field) {
                 match value {
                     Some(value) => drop(pairs.insert(field.clone(), value.clone())),
-                    None => drop(gone.insert(field.clone())),
+                    None => drop(deleted.insert(field.clone())),
                 }
             }
         }
-        let count = pairs.len().saturating_add(gone.len());
+        let count = pairs.len().saturating_add(deleted.len());
         if !pairs.is_empty() {
             let pairs: Vec<_> = pairs.into_iter().collect();
             self.hash_put(key, &pairs, What::SetFields)?;
             pairs.iter().for_each(|(field, _)| self.keep_owner(key, field));
         }
-        if !gone.is_empty() {
-            let gone: Vec<_> = gone.into_iter().collect();
-            self.hash_delete(key, &gone)?;
+        if !deleted.is_empty() {
+            let deleted: Vec<_> = deleted.into_iter().collect();
+            self.hash_delete(key, &deleted)?;
         }
         Ok(Reply::count(count))
     }
 
     fn hash_delete(&mut self, key: &Bytes, fields: &[Bytes]) -> Result<Reply, Error> {
-        let there = self.reader().collection::<Hash>(key)?;
-        if !there.is_some_and(|hash| fields.iter().any(|field| hash.contains_key(field))) {
+        let existing = self.reader().collection::<Hash>(key)?;
+        if !existing.is_some_and(|hash| fields.iter().any(|field| hash.contains_key(field))) {
             return Ok(Reply::Integer(0));
         }
         let removed =
-            self.edit(key, Missing::Leave, Some(What::DeleteFields), |hash: &mut Hash| {
-                let there = |field: &&Bytes| hash.swap_remove(field).is_some();
-                Ok((fields.iter().filter(there).count(), Change::Changed))
+            self.edit(key, IfMissing::Skip, Some(What::DeleteFields), |hash: &mut Hash| {
+                let remove = |field: &&Bytes| hash.swap_remove(field).is_some();
+                Ok((fields.iter().filter(remove).count(), Change::Changed))
             })?;
         fields.iter().for_each(|field| self.unbind(key, field));
         Ok(Reply::count(removed.unwrap_or(0)))

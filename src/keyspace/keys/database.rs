@@ -11,16 +11,16 @@ use crate::command::entry::DATABASES;
 use crate::command::glob::Glob;
 use crate::command::scan::Page;
 use crate::command::{DatabaseCommand, Error, Reply};
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 use crate::keyspace::collections::text::Text;
 use crate::keyspace::collections::walk;
 use crate::keyspace::expiry::deadline::Clocks;
 use crate::keyspace::records::access::{Reader, Writer};
-use crate::keyspace::records::deletions::REMEMBERED;
+use crate::keyspace::records::deletions::DELETIONS_MAX;
 use crate::keyspace::records::shards::{Database, SHARDS};
 
 /// How often RANDOMKEY draws again when it has drawn a key that is due.
-const DRAWS_MAX: usize = 100;
+const RANDOM_ATTEMPTS_MAX: usize = 100;
 
 impl<'a> Reader<'a> {
     pub(crate) fn database(&self, command: &DatabaseCommand) -> Result<Reply, Error> {
@@ -29,8 +29,8 @@ impl<'a> Reader<'a> {
             DatabaseCommand::Scan { page, kind } => self.scan(page, kind.as_ref()).reply(),
             DatabaseCommand::Random => Reply::bulk_or_nil(self.random_key().map(Text::bytes)),
             DatabaseCommand::Size => {
-                let clocks = self.clocks_of_all();
-                Reply::count(self.home().map_or(0, |home| home.size(clocks).keys))
+                let clocks = self.clocks_for_scan();
+                Reply::count(self.current_db().map_or(0, |db| db.size(clocks).keys))
             }
             DatabaseCommand::Flush { .. } | DatabaseCommand::Swap { .. } => {
                 unreachable!("a write does not reach the reader")
@@ -38,51 +38,51 @@ impl<'a> Reader<'a> {
         })
     }
 
-    pub(crate) fn keys(&self, pattern: &Bytes) -> Gathering {
-        let (pattern, clocks) = (pattern.clone(), self.clocks_of_all());
-        let shards = self.home().map_or(&[][..], Database::shards);
+    pub(crate) fn keys(&self, pattern: &Bytes) -> LazyReply {
+        let (pattern, clocks) = (pattern.clone(), self.clocks_for_scan());
+        let shards = self.current_db().map_or(&[][..], Database::shards);
         let shards: Vec<_> = shards.iter().filter(|shard| shard.len() > 0).cloned().collect();
         let keys = shards.into_iter().flat_map(move |shard| {
             let pattern = pattern.clone();
-            (0..shard.len()).map(move |place| {
-                let (key, record) = shard.get_index(place)?;
-                let is_wanted = record.is_live(clocks) && Glob::of_names(&pattern).matches(key);
-                is_wanted.then(|| Reply::Bulk(key.bytes()))
+            (0..shard.len()).map(move |pos| {
+                let (key, record) = shard.get_index(pos)?;
+                let is_match = record.is_live(clocks) && Glob::of_names(&pattern).matches(key);
+                is_match.then(|| Reply::Bulk(key.bytes()))
             })
         });
-        Gathering::new(Reply::Array, keys)
+        LazyReply::new(Reply::Array, keys)
     }
 
-    fn home(&self) -> Option<&'a Database> {
+    fn current_db(&self) -> Option<&'a Database> {
         self.keyspace.databases.get(usize::from(self.database))
     }
 
     /// What the clocks say to a read of all keys, which is noted if it hides one that the log has not yet declared gone.
-    pub(crate) fn clocks_of_all(&self) -> Clocks {
+    pub(crate) fn clocks_for_scan(&self) -> Clocks {
         let clocks = self.clocks();
-        if self.home().is_some_and(|home| home.is_overdue(self.keyspace.clocks(), clocks)) {
-            self.note_overdue();
+        if self.current_db().is_some_and(|db| db.is_overdue(self.keyspace.clocks(), clocks)) {
+            self.mark_overdue();
         }
         clocks
     }
 
     fn live_keys(&self) -> impl Iterator<Item = &'a Text> {
-        let records = self.home().into_iter().flat_map(Database::iter);
-        records.filter(|(_, record)| self.sees(record)).map(|(key, _)| key)
+        let records = self.current_db().into_iter().flat_map(Database::iter);
+        records.filter(|(_, record)| self.is_visible(record)).map(|(key, _)| key)
     }
 
     /// One page of a walk. The cursor is a shard in its low ten bits, and above them how many of its keys are left plus
     /// one, or 0 if it has not been begun. A shard is walked from the back: keys come in at the back, and a removal
     /// moves the last key to the front of where the walk stands, or leaves it behind, where it has been given already.
-    pub(crate) fn scan(&self, page: &Page, kind: Option<&Bytes>) -> Gathering {
+    pub(crate) fn scan(&self, page: &Page, kind: Option<&Bytes>) -> LazyReply {
         const SHARD_BITS: u32 = SHARDS.trailing_zeros();
         let first = usize::try_from(page.cursor % SHARDS as u64).unwrap_or(0);
-        let mut left = usize::try_from(page.cursor >> SHARD_BITS).unwrap_or(0).checked_sub(1);
+        let mut unvisited = usize::try_from(page.cursor >> SHARD_BITS).unwrap_or(0).checked_sub(1);
         let mut count = usize::try_from(page.count).unwrap_or(usize::MAX);
         let (mut parts, mut next) = (Vec::new(), 0);
-        let shards = self.home().map_or(&[][..], Database::shards);
+        let shards = self.current_db().map_or(&[][..], Database::shards);
         for (number, shard) in shards.iter().enumerate().skip(first) {
-            let end = left.take().unwrap_or(usize::MAX).min(shard.len());
+            let end = unvisited.take().unwrap_or(usize::MAX).min(shard.len());
             let start = end.saturating_sub(count);
             if start < end {
                 parts.push((Arc::clone(shard), start..end));
@@ -93,27 +93,27 @@ impl<'a> Reader<'a> {
                 break;
             }
         }
-        let (clocks, pattern, kind) = (self.clocks_of_all(), page.pattern.clone(), kind.cloned());
-        let keys = parts.into_iter().flat_map(move |(shard, places)| {
-            places.rev().map(move |place| {
-                let (key, record) = shard.get_index(place)?;
+        let (clocks, pattern, kind) = (self.clocks_for_scan(), page.pattern.clone(), kind.cloned());
+        let keys = parts.into_iter().flat_map(move |(shard, range)| {
+            range.rev().map(move |pos| {
+                let (key, record) = shard.get_index(pos)?;
                 record.is_live(clocks).then(|| (key.bytes(), record.value.type_name()))
             })
         });
-        let is_wanted = move |(key, name): &(Bytes, &str)| {
+        let is_match = move |(key, name): &(Bytes, &str)| {
             pattern.as_ref().is_none_or(|pattern| Glob::of_names(pattern).matches(key))
                 && kind.as_ref().is_none_or(|kind| kind.eq_ignore_ascii_case(name.as_bytes()))
         };
-        let keys = keys.map(move |key| key.filter(&is_wanted).map(|(key, _)| Reply::Bulk(key)));
+        let keys = keys.map(move |key| key.filter(&is_match).map(|(key, _)| Reply::Bulk(key)));
         walk::page(next, keys)
     }
 
     fn random_key(&self) -> Option<&'a Text> {
-        let home = self.home()?;
+        let db = self.current_db()?;
         let mut random = self.random();
-        for _ in 0..DRAWS_MAX {
-            let mut rank = random.below(home.len());
-            let shard = home.shards().iter().find(|shard| {
+        for _ in 0..RANDOM_ATTEMPTS_MAX {
+            let mut rank = random.below(db.len());
+            let shard = db.shards().iter().find(|shard| {
                 let is_here = rank < shard.len();
                 if !is_here {
                     rank -= shard.len();
@@ -121,7 +121,7 @@ impl<'a> Reader<'a> {
                 is_here
             });
             let (key, record) = shard?.get_index(rank)?;
-            if self.sees(record) {
+            if self.is_visible(record) {
                 return Some(key);
             }
         }
@@ -153,12 +153,12 @@ impl Writer<'_> {
     }
 
     fn flush(&mut self, number: u8) {
-        self.note_deletions(&[number]);
-        if let Some(home) = self.keyspace.databases.get_mut(usize::from(number)) {
-            self.keyspace.removed.database(std::mem::take(home));
+        self.record_deletions(&[number]);
+        if let Some(db) = self.keyspace.databases.get_mut(usize::from(number)) {
+            self.keyspace.removed.add_database(std::mem::take(db));
             self.keyspace.bound.flush(number);
-            self.keyspace.flush_uses(number);
-            self.keyspace.changes.note_all();
+            self.keyspace.flush_accesses(number);
+            self.keyspace.changes.record_all();
             self.keyspace.flush_unconfirmed(number);
             self.keyspace.waits.mark_database_ready(number);
         }
@@ -166,36 +166,36 @@ impl Writer<'_> {
 
     fn swap(&mut self, one: u8, other: u8) {
         // Watchers of a key see it gone from one database, and whatever took its place as changed.
-        self.note_deletions(&[one, other]);
+        self.record_deletions(&[one, other]);
         self.keyspace.databases.swap(usize::from(one), usize::from(other));
         self.keyspace.bound.swap(one, other);
-        self.keyspace.swap_uses(one, other);
-        self.keyspace.changes.note_all();
+        self.keyspace.swap_accesses(one, other);
+        self.keyspace.changes.record_all();
         self.keyspace.swap_unconfirmed(one, other);
-        self.keyspace.grown.is_any = true;
+        self.keyspace.grown_streams.is_any = true;
         for number in [one, other] {
             let revision = self.keyspace.revision;
-            let Some(home) = self.keyspace.databases.get_mut(usize::from(number)) else {
+            let Some(db) = self.keyspace.databases.get_mut(usize::from(number)) else {
                 continue;
             };
-            home.swapped = revision;
+            db.swap_revision = revision;
             self.keyspace.waits.mark_database_ready(number);
         }
     }
 
     /// Notes the deletion of all keys of the databases; of any key at all if these are too many to remember.
-    fn note_deletions(&mut self, databases: &[u8]) {
-        let homes = |number: &u8| self.keyspace.databases.get(usize::from(*number));
-        let count: usize = databases.iter().filter_map(homes).map(Database::len).sum();
+    fn record_deletions(&mut self, databases: &[u8]) {
+        let lookup = |number: &u8| self.keyspace.databases.get(usize::from(*number));
+        let count: usize = databases.iter().filter_map(lookup).map(Database::len).sum();
         let revision = self.keyspace.revision;
-        if count > REMEMBERED {
-            self.keyspace.deletions.note_all(revision);
+        if count > DELETIONS_MAX {
+            self.keyspace.deletions.record_all(revision);
             return;
         }
         for number in databases {
-            if let Some(home) = self.keyspace.databases.get(usize::from(*number)) {
-                for (key, _) in home.iter() {
-                    self.keyspace.deletions.note(*number, key, revision);
+            if let Some(db) = self.keyspace.databases.get(usize::from(*number)) {
+                for (key, _) in db.iter() {
+                    self.keyspace.deletions.record(*number, key, revision);
                 }
             }
         }

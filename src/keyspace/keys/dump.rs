@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::command::expire::Expiry;
 use crate::command::{Error, KeyCommand, Operation, Reply, Request};
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 use crate::keyspace::expiry::deadline::Clocks;
 use crate::keyspace::records::access::Reader;
 use crate::keyspace::records::value::{Hash, List, Record, Set, Value};
@@ -19,29 +19,29 @@ use crate::keyspace::{Keyspace, streams};
 use crate::rdb::{self, FileEntry, FileWriter, Kind, put_count, put_field, put_score, put_text};
 
 /// How many elements are written at once.
-const PIECE: usize = 64;
+const PIECE_ELEMENTS: usize = 64;
 
 /// A file is given out in pieces of about so many bytes.
-const FILE_PIECE: usize = 256 * 1024;
+const FILE_PIECE_BYTES: usize = 256 * 1024;
 
 /// A value on its way out.
-struct Written {
+struct EncodedValue {
     kind: Kind,
     pieces: Box<dyn Iterator<Item = Vec<u8>> + Send>,
 }
 
-impl Written {
+impl EncodedValue {
     /// A collection that counts `count` elements, each of which stands at one of `places` or has expired.
     fn elements(
         kind: Kind,
         (mut head, count): (Vec<u8>, usize),
-        places: usize,
+        len: usize,
         put: impl Fn(&mut Vec<u8>, usize) + Send + 'static,
     ) -> Self {
         put_count(&mut head, count as u64);
-        let pieces = (0..places).step_by(PIECE).map(move |first| {
+        let pieces = (0..len).step_by(PIECE_ELEMENTS).map(move |first| {
             let mut piece = Vec::new();
-            (first..places.min(first + PIECE)).for_each(|place| put(&mut piece, place));
+            (first..len.min(first + PIECE_ELEMENTS)).for_each(|pos| put(&mut piece, pos));
             piece
         });
         Self { kind, pieces: Box::new(std::iter::once(head).chain(pieces)) }
@@ -56,14 +56,14 @@ impl Written {
             }
             Value::List(list) => {
                 let (list, len) = (Arc::clone(list), list.len());
-                Self::elements(Kind::List, (Vec::new(), len), len, move |piece, place| {
-                    list.get(place).into_iter().for_each(|element| put_text(piece, element));
+                Self::elements(Kind::List, (Vec::new(), len), len, move |piece, pos| {
+                    list.get(pos).into_iter().for_each(|element| put_text(piece, element));
                 })
             }
             Value::Set(set) => {
                 let (set, len) = (Arc::clone(set), set.len());
-                Self::elements(Kind::Set, (Vec::new(), len), len, move |piece, place| {
-                    set.at(place).into_iter().for_each(|member| put_text(piece, &member));
+                Self::elements(Kind::Set, (Vec::new(), len), len, move |piece, pos| {
+                    set.at(pos).into_iter().for_each(|member| put_text(piece, &member));
                 })
             }
             Value::Sorted(set) => {
@@ -78,26 +78,26 @@ impl Written {
             Value::Hash(hash) => Self::hash(Arc::clone(hash), clocks),
             Value::Stream(stream) => {
                 let stream = Arc::clone(stream);
-                let all = move || {
+                let encode = move || {
                     let mut piece = Vec::new();
-                    streams::dump::plain(&stream, clocks).put(&mut piece);
+                    streams::dump::to_rdb(&stream, clocks).put(&mut piece);
                     piece
                 };
-                Self { kind: Kind::Stream, pieces: Box::new(std::iter::once_with(all)) }
+                Self { kind: Kind::Stream, pieces: Box::new(std::iter::once_with(encode)) }
             }
         }
     }
 
     fn hash(hash: Arc<Hash>, clocks: Clocks) -> Self {
-        let (len, count) = (hash.len(), hash.len().saturating_sub(hash.expired(clocks)));
+        let (len, count) = (hash.len(), hash.len().saturating_sub(hash.expired_count(clocks)));
         let instant = move |at| clocks.instant(at).as_millis();
         let first = hash.first_due().into_iter().flatten().map(instant).min();
         let (kind, head) = match first {
             None => (Kind::Hash, Vec::new()),
             Some(first) => (Kind::ExpiringHash, first.to_le_bytes().to_vec()),
         };
-        Self::elements(kind, (head, count), len, move |piece, place| {
-            match (hash.live_at(place, clocks), first) {
+        Self::elements(kind, (head, count), len, move |piece, pos| {
+            match (hash.live_at(pos, clocks), first) {
                 (None, _) => {}
                 (Some((field, value)), None) => {
                     put_text(piece, field);
@@ -113,15 +113,15 @@ impl Written {
 
 impl Reader<'_> {
     /// The answer to `DUMP`.
-    pub(crate) fn dump(&self, key: &[u8]) -> Gathering {
+    pub(crate) fn dump(&self, key: &[u8]) -> LazyReply {
         let Some(record) = self.record(key) else {
-            return Gathering::new(|_| Reply::Nil, std::iter::empty());
+            return LazyReply::new(|_| Reply::Nil, std::iter::empty());
         };
         if let Value::Hash(_) = record.value {
             // It notes whether a field has expired that the log has not yet declared gone.
             let _hash = self.hash_at(key);
         }
-        let Written { kind, pieces } = Written::new(&record.value, self.clocks());
+        let EncodedValue { kind, pieces } = EncodedValue::new(&record.value, self.clocks());
         let pieces = std::iter::once(vec![kind.number()]).chain(pieces);
         let join = |pieces: Vec<Reply>| {
             let bytes = |piece: &Reply| {
@@ -134,13 +134,17 @@ impl Reader<'_> {
         let pieces = pieces.map(|piece| Some(Reply::Bulk(piece.into())));
         // A stream is one piece, which is made once the state's lock is given back.
         let is_stream = matches!(record.value, Value::Stream(_));
-        Gathering::new(join, pieces).weighing(if is_stream { usize::MAX } else { PIECE })
+        LazyReply::new(join, pieces).with_weight(if is_stream {
+            usize::MAX
+        } else {
+            PIECE_ELEMENTS
+        })
     }
 }
 
 /// What `DUMP` gives for a value, in one step.
 pub(crate) fn payload(value: &Value, clocks: Clocks) -> Vec<u8> {
-    let Written { kind, pieces } = Written::new(value, clocks);
+    let EncodedValue { kind, pieces } = EncodedValue::new(value, clocks);
     let mut payload = vec![kind.number()];
     pieces.for_each(|piece| payload.extend(piece));
     rdb::end_payload(&mut payload);
@@ -184,7 +188,9 @@ pub(crate) fn load(value: &rdb::Value, clocks: Clocks) -> Result<Value, Error> {
             }
             Value::Hash(Arc::new(hash))
         }
-        rdb::Value::Stream(stream) => Value::Stream(Arc::new(streams::dump::load(stream, clocks)?)),
+        rdb::Value::Stream(stream) => {
+            Value::Stream(Arc::new(streams::dump::from_rdb(stream, clocks)?))
+        }
     })
 }
 
@@ -213,12 +219,12 @@ impl Snapshot {
     /// Encodes all keys and functions as an RDB file, piece by piece, which Redis loads. What is bound to a process is in it like
     /// everything else.
     pub fn redis_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
-        file_of(self.library_pieces().chain(self.pieces_of(&|_, _| true)))
+        wrap_in_file(self.library_pieces().chain(self.pieces_of(&|_, _| true)))
     }
 
     /// The same with only the functions.
     pub(crate) fn libraries_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
-        file_of(self.library_pieces())
+        wrap_in_file(self.library_pieces())
     }
 
     fn library_pieces(&self) -> impl Iterator<Item = Vec<u8>> + use<'_> {
@@ -232,38 +238,38 @@ impl Snapshot {
     /// The same with only some keys, each asked for by its database and its name.
     pub(crate) fn redis_file_of<'a>(
         &'a self,
-        is_meant: &'a (dyn Fn(u8, &[u8]) -> bool + Sync),
+        include: &'a (dyn Fn(u8, &[u8]) -> bool + Sync),
     ) -> impl Iterator<Item = Bytes> + use<'a> {
-        file_of(self.pieces_of(is_meant))
+        wrap_in_file(self.pieces_of(include))
     }
 
     fn pieces_of<'a>(
         &'a self,
-        is_meant: &'a (dyn Fn(u8, &[u8]) -> bool + Sync),
+        include: &'a (dyn Fn(u8, &[u8]) -> bool + Sync),
     ) -> impl Iterator<Item = Vec<u8>> + use<'a> {
         let clocks = self.clocks();
         (0_u8..).zip(&self.databases).flat_map(move |(number, (_, shards, _))| {
             let records = shards.iter().flat_map(|shard| shard.iter());
             let mut records = records
-                .filter(move |(key, it)| it.is_live(clocks) && is_meant(number, key))
+                .filter(move |(key, it)| it.is_live(clocks) && include(number, key))
                 .peekable();
-            let mut begin = Vec::new();
+            let mut header = Vec::new();
             if records.peek().is_some() {
-                FileWriter::put_database(&mut begin, number);
+                FileWriter::put_database(&mut header, number);
             }
-            std::iter::once(begin)
+            std::iter::once(header)
                 .chain(records.flat_map(move |(key, record)| key_pieces(key, record, clocks)))
         })
     }
 }
 
 /// Puts the beginning and the end of a file around its content.
-fn file_of(content: impl Iterator<Item = Vec<u8>>) -> impl Iterator<Item = Bytes> {
+fn wrap_in_file(content: impl Iterator<Item = Vec<u8>>) -> impl Iterator<Item = Bytes> {
     let mut writer = Some(FileWriter::default());
     let mut content = std::iter::once(FileWriter::begin()).chain(content).fuse();
     std::iter::from_fn(move || {
         let mut piece = Vec::new();
-        while piece.len() < FILE_PIECE
+        while piece.len() < FILE_PIECE_BYTES
             && let Some(next) = content.next()
         {
             piece.extend(next);
@@ -281,7 +287,7 @@ fn key_pieces(
     record: &Record,
     clocks: Clocks,
 ) -> impl Iterator<Item = Vec<u8>> + use<> {
-    let Written { kind, pieces } = Written::new(&record.value, clocks);
+    let EncodedValue { kind, pieces } = EncodedValue::new(&record.value, clocks);
     let deadline = record.deadline().map(|at| clocks.instant(at).as_millis());
     let mut head = Vec::new();
     FileWriter::put_key(&mut head, kind, key, deadline);

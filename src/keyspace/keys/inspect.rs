@@ -1,6 +1,6 @@
 //! Executes OBJECT and MEMORY USAGE: names of encodings, and memory estimates.
 //!
-//! `eviction/uses.rs` answers IDLETIME and FREQ. Invariant: any other reply depends only on the
+//! `eviction/access_stats.rs` answers IDLETIME and FREQ. Invariant: any other reply depends only on the
 //! value, so it is the same on every node.
 
 use bytes::Bytes;
@@ -17,11 +17,11 @@ const EMBEDDED_MAX: usize = 44;
 
 /// The most fields, and the longest field or value, of a hash that Redis keeps flat. Source: Redis 7.0,
 /// `hash-max-listpack-entries` and `hash-max-listpack-value`.
-const FLAT_FIELDS_MAX: usize = 512;
-const FLAT_LENGTH_MAX: usize = 64;
+const LISTPACK_FIELDS_MAX: usize = 512;
+const LISTPACK_LEN_MAX: usize = 64;
 
 /// The most members of a sorted set that Redis keeps flat. Source: Redis 7.2, `zset-max-listpack-entries`.
-const FLAT_MEMBERS_MAX: usize = 128;
+const LISTPACK_MEMBERS_MAX: usize = 128;
 
 /// Integers below it are shared by Redis. Source: Redis 7.2, `OBJ_SHARED_INTEGERS`.
 const SHARED_INTEGERS: i64 = 10_000;
@@ -42,27 +42,29 @@ const PENDING_COST: u64 = 72;
 
 impl Reader<'_> {
     pub(crate) fn inspect(&self, command: &InspectCommand) -> Result<Reply, Error> {
-        let tell =
-            |key: &Bytes, tell: &dyn Fn(&Record) -> Reply| self.peek(key).map_or(Reply::Nil, tell);
+        let reply_for =
+            |key: &Bytes, f: &dyn Fn(&Record) -> Reply| self.peek(key).map_or(Reply::Nil, f);
         Ok(match command {
-            InspectCommand::Encoding { key } => tell(key, &|record| {
+            InspectCommand::Encoding { key } => reply_for(key, &|record| {
                 Reply::Bulk(Bytes::from_static(encoding(&record.value).as_bytes()))
             }),
-            InspectCommand::References { key } => tell(key, &|record| {
+            InspectCommand::References { key } => reply_for(key, &|record| {
                 Reply::Integer(if is_shared(&record.value) { i64::from(i32::MAX) } else { 1 })
             }),
-            InspectCommand::Idle { key } => tell(key, &|_| self.tell_use(key, Criterion::Recency)),
-            InspectCommand::Frequency { key } => {
-                tell(key, &|_| self.tell_use(key, Criterion::Frequency))
+            InspectCommand::Idle { key } => {
+                reply_for(key, &|_| self.access_reply(key, Criterion::Recency))
             }
-            InspectCommand::Memory { key, samples } => tell(key, &|record| {
+            InspectCommand::Frequency { key } => {
+                reply_for(key, &|_| self.access_reply(key, Criterion::Frequency))
+            }
+            InspectCommand::Memory { key, samples } => reply_for(key, &|record| {
                 let bytes = memory(&record.value, *samples).saturating_add(key.len() as u64);
                 Reply::Integer(i64::try_from(bytes.saturating_add(KEY_COST)).unwrap_or(i64::MAX))
             }),
             InspectCommand::Help { memory } => {
                 let mut lines = if *memory { MEMORY_HELP } else { OBJECT_HELP }.to_vec();
                 if !*memory && self.keyspace.level < Level::V0_3 {
-                    OBJECT_HELP_V0_2.into_iter().for_each(|(place, line)| lines[place] = line);
+                    OBJECT_HELP_V0_2.into_iter().for_each(|(index, line)| lines[index] = line);
                 }
                 Reply::Array(lines.into_iter().map(Reply::Status).collect())
             }
@@ -84,8 +86,8 @@ fn encoding(value: &Value) -> &'static str {
         Value::String(_) => "raw",
         Value::Hash(hash) => {
             let mut lengths = hash.iter().map(|(field, value)| field.len().max(value.len()));
-            let is_flat =
-                hash.len() <= FLAT_FIELDS_MAX && lengths.all(|length| length <= FLAT_LENGTH_MAX);
+            let is_flat = hash.len() <= LISTPACK_FIELDS_MAX
+                && lengths.all(|length| length <= LISTPACK_LEN_MAX);
             match (is_flat, hash.has_deadlines()) {
                 (true, false) => "listpack",
                 (true, true) => "listpackex",
@@ -99,8 +101,8 @@ fn encoding(value: &Value) -> &'static str {
         Value::List(_) => "quicklist",
         Value::Stream(_) => "stream",
         Value::Sorted(set) => {
-            let is_flat = set.len() <= FLAT_MEMBERS_MAX
-                && set.iter().all(|(member, _)| member.len() <= FLAT_LENGTH_MAX);
+            let is_flat = set.len() <= LISTPACK_MEMBERS_MAX
+                && set.iter().all(|(member, _)| member.len() <= LISTPACK_LEN_MAX);
             if is_flat { "listpack" } else { "skiplist" }
         }
     }
@@ -124,34 +126,34 @@ fn memory(value: &Value, samples: u64) -> u64 {
             Set::Integers(numbers) => INTEGER_COST.saturating_mul(numbers.len() as u64),
             Set::Members(members) => {
                 let costs = members.iter().map(|(member, ())| cost(member));
-                extend(costs.take(measured), members.len())
+                extrapolate(costs.take(measured), members.len())
             }
         },
         Value::Hash(hash) => {
             let costs = hash.iter().map(|(field, value)| cost(field).saturating_add(cost(value)));
-            extend(costs.take(measured), hash.len())
+            extrapolate(costs.take(measured), hash.len())
         }
-        Value::List(list) => extend(list.iter().take(measured).map(cost), list.len()),
+        Value::List(list) => extrapolate(list.iter().take(measured).map(cost), list.len()),
         Value::Stream(stream) => {
             let costs =
                 stream.blocks().map(|block| BLOCK_COST.saturating_add(block.bytes.len() as u64));
             let pending = stream.groups.values().map(|group| group.len() as u64);
             let pending = pending.fold(0, u64::saturating_add).saturating_mul(PENDING_COST);
-            extend(costs.take(measured), stream.count_blocks()).saturating_add(pending)
+            extrapolate(costs.take(measured), stream.count_blocks()).saturating_add(pending)
         }
         Value::Sorted(set) => {
             let costs =
                 set.iter().map(|(member, _)| SORTED_COST.saturating_add(member.len() as u64));
-            extend(costs.take(measured), set.len())
+            extrapolate(costs.take(measured), set.len())
         }
     }
 }
 
 /// What all elements cost if they are like the measured ones.
-fn extend(costs: impl Iterator<Item = u64>, elements: usize) -> u64 {
+fn extrapolate(costs: impl Iterator<Item = u64>, elements: usize) -> u64 {
     let (count, sum) = costs.fold((0_u64, 0_u64), |(count, sum), cost| {
         (count.saturating_add(1), sum.saturating_add(cost))
     });
-    let whole = u128::from(sum).saturating_mul(elements as u128) / u128::from(count.max(1));
-    u64::try_from(whole).unwrap_or(u64::MAX)
+    let total = u128::from(sum).saturating_mul(elements as u128) / u128::from(count.max(1));
+    u64::try_from(total).unwrap_or(u64::MAX)
 }

@@ -63,12 +63,12 @@ impl Writer<'_> {
         if from != to
             && let Some(record) = self.remove(from)
         {
-            self.note_replaced(to);
+            self.notify_replaced(to);
             let deadline = record.deadline();
             self.put(to, record.value, deadline);
             self.attach(to, stakes);
-            self.note(from, What::RenameFrom);
-            self.note(to, What::RenameTo);
+            self.notify(from, What::RenameFrom);
+            self.notify(to, What::RenameTo);
         }
         Ok(if only_new { Reply::flag(true) } else { Reply::Ok })
     }
@@ -91,11 +91,11 @@ impl Writer<'_> {
             return Ok(Reply::flag(false));
         }
         target.check_value(to, &record.value)?;
-        target.note_replaced(to);
+        target.notify_replaced(to);
         let deadline = record.deadline();
         target.put(to, record.value, deadline);
         target.bind_all(to);
-        target.note(to, What::CopyTo);
+        target.notify(to, What::CopyTo);
         Ok(Reply::flag(true))
     }
 
@@ -113,8 +113,8 @@ impl Writer<'_> {
         let (mut target, deadline) = (self.in_database(database), record.deadline());
         target.put(key, record.value, deadline);
         target.attach(key, stakes);
-        self.note(key, What::MoveFrom);
-        self.in_database(database).note(key, What::MoveTo);
+        self.notify(key, What::MoveFrom);
+        self.in_database(database).notify(key, What::MoveTo);
         Ok(Reply::flag(true))
     }
 
@@ -134,24 +134,24 @@ impl Writer<'_> {
         let deadline = expiry.map(|expiry| self.clocks().deadline(expiry));
         let value = dump::load(value, self.clocks())?;
         if deadline.is_some_and(|deadline| self.clocks().has_passed(deadline))
-            || value.is_gone(self.clocks())
+            || value.is_all_expired(self.clocks())
         {
             self.delete(key);
             return Ok(Reply::Ok);
         }
         self.check_value(key, &value)?;
-        self.note_replaced(key);
+        self.notify_replaced(key);
         self.put(key, value, deadline);
         self.bind_all(key);
-        self.note(key, What::Restore);
+        self.notify(key, What::Restore);
         Ok(Reply::Ok)
     }
 
     /// A key that is about to be replaced by another counts as new.
-    fn note_replaced(&mut self, key: &Bytes) {
-        let is_wanted = self.keyspace.notifications.wants(What::New);
-        if is_wanted && self.reader().record(key).is_some() {
-            self.note(key, What::New);
+    fn notify_replaced(&mut self, key: &Bytes) {
+        let is_enabled = self.keyspace.notifications.is_enabled(What::New);
+        if is_enabled && self.reader().record(key).is_some() {
+            self.notify(key, What::New);
         }
     }
 }

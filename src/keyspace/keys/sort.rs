@@ -14,12 +14,12 @@ use crate::command::score::parse_weight;
 use crate::command::sort::SortQuery;
 use crate::command::{Error, Reply, SortCommand};
 use crate::keyspace::What;
-use crate::keyspace::answer::{ELEMENTS_MAX, Gathering};
+use crate::keyspace::answer::{ELEMENTS_MAX, LazyReply};
 use crate::keyspace::expiry::deadline::Clocks;
 use crate::keyspace::records::access::{Reader, Writer};
 use crate::keyspace::records::shards::{Database, Shard, shard_of};
 use crate::keyspace::records::value::{Collection, List, Value};
-use crate::keyspace::sorted_sets::members::Walk;
+use crate::keyspace::sorted_sets::members::RankIter;
 
 /// How much work it is to put one element into its place, and to look behind a key.
 const ELEMENT_WEIGHT: usize = 8;
@@ -27,7 +27,7 @@ const ELEMENT_WEIGHT: usize = 8;
 type Elements = Box<dyn Iterator<Item = Bytes> + Send>;
 
 /// The elements that are wanted, and nothing for each step of work before one is found.
-type Found = Box<dyn Iterator<Item = Option<Result<Bytes, Error>>> + Send>;
+type SortSteps = Box<dyn Iterator<Item = Option<Result<Bytes, Error>>> + Send>;
 
 impl Reader<'_> {
     pub(crate) fn sort(&self, command: &SortCommand) -> Result<Reply, Error> {
@@ -38,7 +38,7 @@ impl Reader<'_> {
     }
 
     /// The answer, or what is to be kept.
-    pub(crate) fn sorted(&self, query: &SortQuery, is_stored: bool) -> Result<Gathering, Error> {
+    pub(crate) fn sorted(&self, query: &SortQuery, is_stored: bool) -> Result<LazyReply, Error> {
         let value = self.record(&query.key).map(|record| record.value.clone());
         let len = match &value {
             None => 0,
@@ -49,8 +49,8 @@ impl Reader<'_> {
                 return Err(Error::WrongType);
             }
         };
-        let wanted = wanted(query, len);
-        let count = wanted.len().saturating_mul(query.gets.len().max(1));
+        let range = limit_range(query, len);
+        let count = range.len().saturating_mul(query.gets.len().max(1));
         if count > ELEMENTS_MAX {
             let text = format!(
                 "ERR a reply of {count} elements exceeds the limit of {ELEMENTS_MAX}; use LIMIT"
@@ -67,47 +67,47 @@ impl Reader<'_> {
             by => Some((by, query.is_alphabetic)),
         };
         let gets: Vec<_> = query.gets.iter().map(Pattern::new).collect();
-        let others = self.others(gets.iter().chain(weights.iter().flat_map(|(by, _)| by)));
-        let (weight, others) = (ELEMENT_WEIGHT.saturating_mul(gets.len() + 1), Arc::new(others));
-        let found: Found = match weights {
+        let lookup = self.key_lookup(gets.iter().chain(weights.iter().flat_map(|(by, _)| by)));
+        let (weight, lookup) = (ELEMENT_WEIGHT.saturating_mul(gets.len() + 1), Arc::new(lookup));
+        let steps: SortSteps = match weights {
             None => {
-                let elements = elements(value, wanted, query.is_descending);
+                let elements = elements(value, range, query.is_descending);
                 Box::new(elements.map(|element| Some(Ok(element))))
             }
             Some((by, is_alphabetic)) => {
-                let others = Arc::clone(&others);
+                let lookup = Arc::clone(&lookup);
                 let weigh = move |element: &Bytes| match &by {
                     None => Weight::new(Some(element.clone()), is_alphabetic),
-                    Some(by) => Weight::new(others.value(by, element), is_alphabetic),
+                    Some(by) => Weight::new(lookup.value(by, element), is_alphabetic),
                 };
                 let all = elements(value, 0..len, false);
-                in_order(all, weigh, wanted, query.is_descending)
+                heap_sort(all, weigh, range, query.is_descending)
             }
         };
-        let show = move |found: Option<Result<Bytes, Error>>| {
-            let shown = match found {
+        let to_reply = move |step: Option<Result<Bytes, Error>>| {
+            let replies = match step {
                 None => Vec::new(),
                 Some(Err(error)) => vec![Reply::Error(error)],
                 Some(Ok(element)) if gets.is_empty() => vec![Reply::Bulk(element)],
                 Some(Ok(element)) => {
-                    let values = gets.iter().map(|get| others.value(get, &element));
+                    let values = gets.iter().map(|get| lookup.value(get, &element));
                     values.map(Reply::bulk_or_nil).collect()
                 }
             };
-            std::iter::once(None).chain(shown.into_iter().map(Some))
+            std::iter::once(None).chain(replies.into_iter().map(Some))
         };
-        let found = Gathering::new(Reply::Array, found.flat_map(show));
-        Ok(found.weighing(weight).expecting(count))
+        let reply = LazyReply::new(Reply::Array, steps.flat_map(to_reply));
+        Ok(reply.with_weight(weight).with_len(count))
     }
 
     /// What is needed to look behind keys, if a pattern names any.
-    fn others<'p>(&self, mut patterns: impl Iterator<Item = &'p Pattern>) -> Others {
+    fn key_lookup<'p>(&self, mut patterns: impl Iterator<Item = &'p Pattern>) -> KeyLookup {
         if !patterns.any(|pattern| matches!(pattern, Pattern::Key { .. })) {
-            return Others { shards: Vec::new(), clocks: self.clocks() };
+            return KeyLookup { shards: Vec::new(), clocks: self.clocks() };
         }
-        let home = self.keyspace.databases.get(usize::from(self.database));
-        let shards = home.map_or(&[][..], Database::shards).to_vec();
-        Others { shards, clocks: self.clocks_of_all() }
+        let db = self.keyspace.databases.get(usize::from(self.database));
+        let shards = db.map_or(&[][..], Database::shards).to_vec();
+        KeyLookup { shards, clocks: self.clocks_for_scan() }
     }
 }
 
@@ -120,41 +120,41 @@ impl Writer<'_> {
         if let Reply::Error(error) = reply {
             return Err(error);
         }
-        let found = if let Reply::Array(found) = reply { found } else { Vec::new() };
-        if found.is_empty() {
+        let items = if let Reply::Array(items) = reply { items } else { Vec::new() };
+        if items.is_empty() {
             self.delete(destination);
             return Ok(Reply::Integer(0));
         }
         let text = |reply| if let Reply::Bulk(text) = reply { text } else { Bytes::new() };
-        let list: List = found.into_iter().map(text).collect();
+        let list: List = items.into_iter().map(text).collect();
         let (len, value) = (list.len(), list.into_value());
         self.check_value(destination, &value)?;
         self.put(destination, value, None);
-        self.note(destination, What::StoreInOrder);
+        self.notify(destination, What::StoreInOrder);
         Ok(Reply::count(len))
     }
 }
 
 /// The places of the elements that a query wants, counted in its order.
-fn wanted(query: &SortQuery, len: usize) -> Range<usize> {
+fn limit_range(query: &SortQuery, len: usize) -> Range<usize> {
     let start = usize::try_from(query.offset.max(0)).unwrap_or(usize::MAX).min(len);
     let count = usize::try_from(query.count).unwrap_or(usize::MAX);
     start..start.saturating_add(count).min(len)
 }
 
 /// Elements in the order that the value has; that of a set cannot be reversed.
-fn elements(value: Option<Value>, places: Range<usize>, is_reversed: bool) -> Elements {
+fn elements(value: Option<Value>, range: Range<usize>, is_reversed: bool) -> Elements {
     match value {
         Some(Value::List(list)) => {
             let last = list.len().saturating_sub(1);
-            let place = move |place: usize| if is_reversed { last - place } else { place };
-            Box::new(places.filter_map(move |at| list.get(place(at)).cloned()))
+            let pos = move |pos: usize| if is_reversed { last - pos } else { pos };
+            Box::new(range.filter_map(move |at| list.get(pos(at)).cloned()))
         }
-        Some(Value::Set(set)) => Box::new(places.filter_map(move |place| set.at(place))),
+        Some(Value::Set(set)) => Box::new(range.filter_map(move |pos| set.at(pos))),
         Some(Value::Sorted(set)) => {
             let len = set.len();
-            let ranks = if is_reversed { len - places.end..len - places.start } else { places };
-            Box::new(Walk::new(set, ranks, is_reversed).map(|(member, _)| member))
+            let ranks = if is_reversed { len - range.end..len - range.start } else { range };
+            Box::new(RankIter::new(set, ranks, is_reversed).map(|(member, _)| member))
         }
         Some(Value::String(_) | Value::Hash(_) | Value::Stream(_)) | None => {
             Box::new(std::iter::empty())
@@ -163,15 +163,15 @@ fn elements(value: Option<Value>, places: Range<usize>, is_reversed: bool) -> El
 }
 
 /// Puts elements in order by their weights, one at a step, and then gives those at the places that are wanted.
-fn in_order(
+fn heap_sort(
     mut elements: Elements,
     weigh: impl Fn(&Bytes) -> Result<Weight, Error> + Send + 'static,
-    wanted: Range<usize>,
+    range: Range<usize>,
     is_descending: bool,
-) -> Found {
+) -> SortSteps {
     // To make space later would copy all that is there at once.
     let mut heap = BinaryHeap::with_capacity(elements.size_hint().1.unwrap_or(0));
-    let (mut came, mut given) = (0_usize, 0_usize);
+    let (mut pushed, mut popped) = (0_usize, 0_usize);
     let mut rest = Vec::new();
     Box::new(std::iter::from_fn(move || {
         if let Some(element) = elements.next() {
@@ -179,19 +179,19 @@ fn in_order(
                 Ok(weight) => weight,
                 Err(error) => return Some(Some(Err(error))),
             };
-            heap.push(Ranked { weight, element, place: came, is_descending });
-            came = came.saturating_add(1);
+            heap.push(HeapEntry { weight, element, position: pushed, is_descending });
+            pushed = pushed.saturating_add(1);
             return Some(None);
         }
-        if given >= wanted.end && !heap.is_empty() {
+        if popped >= range.end && !heap.is_empty() {
             rest = std::mem::take(&mut heap).into_vec();
         }
         let Some(first) = heap.pop() else {
             // To free all of them at once would take long.
             return rest.pop().map(|_| None);
         };
-        given = given.saturating_add(1);
-        Some((given > wanted.start).then_some(Ok(first.element)))
+        popped = popped.saturating_add(1);
+        Some((popped > range.start).then_some(Ok(first.element)))
     }))
 }
 
@@ -217,14 +217,14 @@ impl Weight {
 
 /// An element on its way into the order. The greatest comes first.
 #[derive(Debug)]
-struct Ranked {
+struct HeapEntry {
     weight: Weight,
     element: Bytes,
-    place: usize,
+    position: usize,
     is_descending: bool,
 }
 
-impl Ord for Ranked {
+impl Ord for HeapEntry {
     fn cmp(&self, other: &Self) -> Ordering {
         let order = match (&self.weight, &other.weight) {
             (Weight::Number(one), Weight::Number(two)) => {
@@ -237,23 +237,23 @@ impl Ord for Ranked {
             }
         };
         let order = if self.is_descending { order } else { order.reverse() };
-        order.then_with(|| other.place.cmp(&self.place))
+        order.then_with(|| other.position.cmp(&self.position))
     }
 }
 
-impl PartialOrd for Ranked {
+impl PartialOrd for HeapEntry {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Ranked {
+impl PartialEq for HeapEntry {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl Eq for Ranked {}
+impl Eq for HeapEntry {}
 
 /// What BY or GET names.
 #[derive(Debug)]
@@ -263,7 +263,7 @@ enum Pattern {
     /// No key, because nothing stands for the element.
     Nothing,
     /// A string, or a field of a hash.
-    Key { before: Bytes, behind: Bytes, field: Option<Bytes> },
+    Key { prefix: Bytes, suffix: Bytes, field: Option<Bytes> },
 }
 
 impl Pattern {
@@ -275,32 +275,32 @@ impl Pattern {
         let Some(star) = text.iter().position(|byte| *byte == b'*') else {
             return Self::Nothing;
         };
-        let (before, mut behind) = (text.slice(..star), text.slice(star.saturating_add(1)..));
-        let arrow = behind.windows(2).position(|two| two == b"->");
-        let field = arrow.filter(|arrow| arrow.saturating_add(2) < behind.len()).map(|arrow| {
-            let field = behind.slice(arrow.saturating_add(2)..);
-            behind.truncate(arrow);
+        let (prefix, mut suffix) = (text.slice(..star), text.slice(star.saturating_add(1)..));
+        let arrow = suffix.windows(2).position(|two| two == b"->");
+        let field = arrow.filter(|arrow| arrow.saturating_add(2) < suffix.len()).map(|arrow| {
+            let field = suffix.slice(arrow.saturating_add(2)..);
+            suffix.truncate(arrow);
             field
         });
-        Self::Key { before, behind, field }
+        Self::Key { prefix, suffix, field }
     }
 }
 
 /// The other keys of the database, as they were at the instant of the read.
-struct Others {
+struct KeyLookup {
     shards: Vec<Arc<Shard>>,
     clocks: Clocks,
 }
 
-impl Others {
+impl KeyLookup {
     /// The value that a pattern means for an element.
     fn value(&self, pattern: &Pattern, element: &Bytes) -> Option<Bytes> {
-        let (before, behind, field) = match pattern {
+        let (prefix, suffix, field) = match pattern {
             Pattern::Element => return Some(element.clone()),
             Pattern::Nothing => return None,
-            Pattern::Key { before, behind, field } => (before, behind, field),
+            Pattern::Key { prefix, suffix, field } => (prefix, suffix, field),
         };
-        let key = [&before[..], element, behind].concat();
+        let key = [&prefix[..], element, suffix].concat();
         let record = self.shards.get(shard_of(&key))?.get(&key)?;
         match (&record.value, field) {
             _ if !record.is_live(self.clocks) => None,

@@ -11,8 +11,8 @@ use crate::command::list::End;
 use crate::command::{Error, ListCommand, Reply};
 use crate::ids::WaitId;
 use crate::keyspace::What;
-use crate::keyspace::answer::Gathering;
-use crate::keyspace::records::access::{Change, Missing, Reader, Writer};
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 use crate::keyspace::records::value::{Collection, List};
 
 impl Reader<'_> {
@@ -28,20 +28,20 @@ impl Reader<'_> {
                 let Some(list) = self.collection::<List>(key)? else {
                     return Ok(Reply::Nil);
                 };
-                let place = place(index.ok_or(Error::NotInteger)?, list.len());
-                Ok(Reply::bulk_or_nil(place.and_then(|place| list.get(place)).cloned()))
+                let pos = resolve_index(index.ok_or(Error::NotInteger)?, list.len());
+                Ok(Reply::bulk_or_nil(pos.and_then(|pos| list.get(pos)).cloned()))
             }
             ListCommand::Position { key, element, rank, count, compared_max } => {
                 let Some(list) = self.collection::<List>(key)? else {
                     return Ok(count.map_or(Reply::Nil, |_| Reply::Array(Vec::new())));
                 };
-                let mut found = positions(list, element, *rank, *compared_max);
+                let mut matches = positions(list, element, *rank, *compared_max);
                 Ok(match count {
-                    None => found.next().map_or(Reply::Nil, Reply::count),
-                    Some(0) => Reply::Array(found.map(Reply::count).collect()),
+                    None => matches.next().map_or(Reply::Nil, Reply::count),
+                    Some(0) => Reply::Array(matches.map(Reply::count).collect()),
                     Some(count) => {
                         let count = usize::try_from(*count).unwrap_or(usize::MAX);
-                        Reply::Array(found.take(count).map(Reply::count).collect())
+                        Reply::Array(matches.take(count).map(Reply::count).collect())
                     }
                 })
             }
@@ -62,11 +62,11 @@ impl Reader<'_> {
 }
 
 impl Reader<'_> {
-    pub(crate) fn list_range(&self, key: &[u8], start: i64, stop: i64) -> Result<Gathering, Error> {
+    pub(crate) fn list_range(&self, key: &[u8], start: i64, stop: i64) -> Result<LazyReply, Error> {
         let list = self.shared::<List>(key)?.cloned().unwrap_or_default();
-        let places = range(start, stop, list.len());
-        let elements = places.map(move |place| list.get(place).cloned().map(Reply::Bulk));
-        Ok(Gathering::new(Reply::Array, elements))
+        let indexes = range(start, stop, list.len());
+        let elements = indexes.map(move |pos| list.get(pos).cloned().map(Reply::Bulk));
+        Ok(LazyReply::new(Reply::Array, elements))
     }
 }
 
@@ -80,7 +80,7 @@ impl Writer<'_> {
     ) -> Result<Reply, Error> {
         match command {
             ListCommand::Push { key, elements, end, only_existing } => {
-                let missing = if *only_existing { Missing::Leave } else { Missing::Create };
+                let missing = if *only_existing { IfMissing::Skip } else { IfMissing::Create };
                 self.list_push(key, elements, *end, missing)
             }
             ListCommand::Pop { key, end, count } => self.list_pop(key, *end, *count),
@@ -116,9 +116,9 @@ impl Writer<'_> {
         key: &Bytes,
         elements: &[Bytes],
         end: End,
-        missing: Missing,
+        missing: IfMissing,
     ) -> Result<Reply, Error> {
-        let len = self.edit(key, missing, Some(pushed(end)), |list: &mut List| {
+        let len = self.edit(key, missing, Some(push_event(end)), |list: &mut List| {
             for element in elements {
                 push(list, end, element.clone());
             }
@@ -131,10 +131,10 @@ impl Writer<'_> {
         if self.reader().collection::<List>(key)?.is_none() {
             return Ok(if count.is_some() { Reply::NilArray } else { Reply::Nil });
         }
-        let taken = self.list_take(key, end, count.unwrap_or(1))?;
+        let items = self.list_take(key, end, count.unwrap_or(1))?;
         Ok(match count {
-            None => taken.into_iter().next().unwrap_or(Reply::Nil),
-            Some(_) => Reply::Array(taken),
+            None => items.into_iter().next().unwrap_or(Reply::Nil),
+            Some(_) => Reply::Array(items),
         })
     }
 
@@ -143,12 +143,12 @@ impl Writer<'_> {
         if count == 0 {
             return Ok(Vec::new());
         }
-        let taken = self.edit(key, Missing::Leave, Some(popped(end)), |list: &mut List| {
+        let items = self.edit(key, IfMissing::Skip, Some(pop_event(end)), |list: &mut List| {
             let count = usize::try_from(count).unwrap_or(usize::MAX).min(list.len());
-            let taken: Vec<_> = (0..count).filter_map(|_| pop(list, end)).collect();
-            Ok((taken.into_iter().map(Reply::Bulk).collect(), Change::Changed))
+            let items: Vec<_> = (0..count).filter_map(|_| pop(list, end)).collect();
+            Ok((items.into_iter().map(Reply::Bulk).collect(), Change::Changed))
         })?;
-        Ok(taken.unwrap_or_default())
+        Ok(items.unwrap_or_default())
     }
 
     /// Takes up to `count` elements off the first list that there is; gives its key with them, or `None`.
@@ -160,8 +160,8 @@ impl Writer<'_> {
     ) -> Result<Option<Reply>, Error> {
         for key in keys {
             if self.reader().collection::<List>(key)?.is_some() {
-                let taken = Reply::Array(self.list_take(key, end, count)?);
-                return Ok(Some(Reply::Array(vec![Reply::Bulk(key.clone()), taken])));
+                let items = Reply::Array(self.list_take(key, end, count)?);
+                return Ok(Some(Reply::Array(vec![Reply::Bulk(key.clone()), items])));
             }
         }
         Ok(None)
@@ -196,7 +196,7 @@ impl Writer<'_> {
             return Ok(None);
         }
         reader.collection::<List>(destination)?;
-        let moved = self.edit(source, Missing::Leave, None, |list: &mut List| {
+        let moved = self.edit(source, IfMissing::Skip, None, |list: &mut List| {
             let moved = pop(list, from);
             if let Some(element) = moved.clone().filter(|_| source == destination) {
                 push(list, to, element);
@@ -205,13 +205,13 @@ impl Writer<'_> {
         })?;
         let moved = moved.flatten();
         if let Some(element) = moved.clone().filter(|_| source != destination) {
-            self.list_push(destination, &[element], to, Missing::Create)?;
+            self.list_push(destination, &[element], to, IfMissing::Create)?;
         } else {
-            self.note(source, pushed(to));
+            self.notify(source, push_event(to));
         }
-        self.note(source, popped(from));
+        self.notify(source, pop_event(from));
         if self.reader().record(source).is_none() {
-            self.note(source, What::Delete);
+            self.notify(source, What::Delete);
         }
         Ok(moved)
     }
@@ -224,9 +224,9 @@ impl Writer<'_> {
     ) -> Result<Reply, Error> {
         let list = self.reader().collection::<List>(key)?.ok_or(Error::NoSuchKey)?;
         let index = index.ok_or(Error::NotInteger)?;
-        let place = place(index, list.len()).ok_or(Error::IndexOutOfRange)?;
-        self.edit(key, Missing::Leave, Some(What::SetElement), |list: &mut List| {
-            list.replace(place, element.clone()).ok_or(Error::IndexOutOfRange)?;
+        let pos = resolve_index(index, list.len()).ok_or(Error::IndexOutOfRange)?;
+        self.edit(key, IfMissing::Skip, Some(What::SetElement), |list: &mut List| {
+            list.replace(pos, element.clone()).ok_or(Error::IndexOutOfRange)?;
             Ok(((), Change::Changed))
         })?;
         Ok(Reply::Ok)
@@ -242,11 +242,11 @@ impl Writer<'_> {
         let Some(list) = self.reader().collection::<List>(key)? else {
             return Ok(Reply::Integer(0));
         };
-        let Some(place) = list.iter().position(|there| there == pivot) else {
+        let Some(pos) = list.iter().position(|item| item == pivot) else {
             return Ok(Reply::Integer(-1));
         };
-        let len = self.edit(key, Missing::Leave, Some(What::Insert), |list: &mut List| {
-            list.insert(place.saturating_add(usize::from(after)).min(list.len()), element.clone());
+        let len = self.edit(key, IfMissing::Skip, Some(What::Insert), |list: &mut List| {
+            list.insert(pos.saturating_add(usize::from(after)).min(list.len()), element.clone());
             Ok((list.len(), Change::Changed))
         })?;
         Ok(Reply::count(len.unwrap_or(0)))
@@ -255,25 +255,25 @@ impl Writer<'_> {
     fn list_remove(&mut self, key: &Bytes, count: i64, element: &Bytes) -> Result<Reply, Error> {
         let list = self.reader().collection::<List>(key)?;
         let elements = list.into_iter().flat_map(List::iter);
-        let there = elements.filter(|there| *there == element).count();
-        if there == 0 {
+        let equal = elements.filter(|equal| *equal == element).count();
+        if equal == 0 {
             return Ok(Reply::Integer(0));
         }
-        let most = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-        let removed = if most == 0 { there } else { there.min(most) };
+        let limit = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+        let removed = if limit == 0 { equal } else { equal.min(limit) };
         // From the right, the first matches are passed over.
-        let mut passed = if count < 0 { there.saturating_sub(removed) } else { 0 };
-        let mut left = removed;
-        self.edit(key, Missing::Leave, Some(What::RemoveElements), |list: &mut List| {
-            list.retain(|there| {
-                if there != element || left == 0 {
+        let mut to_skip = if count < 0 { equal.saturating_sub(removed) } else { 0 };
+        let mut to_remove = removed;
+        self.edit(key, IfMissing::Skip, Some(What::RemoveElements), |list: &mut List| {
+            list.retain(|item| {
+                if item != element || to_remove == 0 {
                     return true;
                 }
-                if passed > 0 {
-                    passed -= 1;
+                if to_skip > 0 {
+                    to_skip -= 1;
                     return true;
                 }
-                left -= 1;
+                to_remove -= 1;
                 false
             });
             Ok(((), Change::Changed))
@@ -287,20 +287,20 @@ impl Writer<'_> {
         };
         let kept = range(start, stop, list.len());
         if kept.len() < list.len() {
-            let ends = self.edit(key, Missing::Leave, Some(What::Trim), |list: &mut List| {
+            let ends = self.edit(key, IfMissing::Skip, Some(What::Trim), |list: &mut List| {
                 Ok((list.trim(kept), Change::Changed))
             })?;
             let ends = ends.into_iter().flatten().map(Collection::into_value);
-            ends.for_each(|end| self.keyspace.removed.value(end));
+            ends.for_each(|end| self.keyspace.removed.add_value(end));
         } else {
-            self.note(key, What::Trim);
+            self.notify(key, What::Trim);
         }
         Ok(Reply::Ok)
     }
 }
 
 /// What elements that came in at an end are told as.
-const fn pushed(end: End) -> What {
+const fn push_event(end: End) -> What {
     match end {
         End::Left => What::PushLeft,
         End::Right => What::PushRight,
@@ -308,7 +308,7 @@ const fn pushed(end: End) -> What {
 }
 
 /// What elements that were taken off an end are told as.
-const fn popped(end: End) -> What {
+const fn pop_event(end: End) -> What {
     match end {
         End::Left => What::PopLeft,
         End::Right => What::PopRight,
@@ -330,20 +330,20 @@ fn pop(list: &mut List, end: End) -> Option<Bytes> {
 }
 
 /// The place of an index, which may count from the right; `None` outside the list.
-fn place(index: i64, len: usize) -> Option<usize> {
-    let place = if index < 0 {
+fn resolve_index(index: i64, len: usize) -> Option<usize> {
+    let pos = if index < 0 {
         len.checked_sub(usize::try_from(index.unsigned_abs()).ok()?)?
     } else {
         usize::try_from(index).ok()?
     };
-    (place < len).then_some(place)
+    (pos < len).then_some(pos)
 }
 
 /// The places from one index to another, both included, as far as they are in the list.
 pub(crate) fn range(start: i64, stop: i64, len: usize) -> Range<usize> {
     let from_left = |index: i64| {
-        let places = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
-        if index < 0 { len.checked_sub(places) } else { Some(places) }
+        let offset = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+        if index < 0 { len.checked_sub(offset) } else { Some(offset) }
     };
     let start = from_left(start).unwrap_or(0);
     let end = from_left(stop).map_or(0, |stop| stop.saturating_add(1).min(len));
@@ -358,11 +358,11 @@ fn positions<'a>(
     compared_max: u64,
 ) -> impl Iterator<Item = usize> + use<'a> {
     let len = list.len();
-    let compared_max = usize::try_from(compared_max).ok().filter(|most| *most > 0);
-    let passed = rank.unsigned_abs().saturating_sub(1);
+    let compared_max = usize::try_from(compared_max).ok().filter(|limit| *limit > 0);
+    let to_skip = rank.unsigned_abs().saturating_sub(1);
     (0..len)
         .map(move |step| if rank < 0 { len - 1 - step } else { step })
         .take(compared_max.unwrap_or(usize::MAX))
-        .filter(move |place| list.get(*place) == Some(element))
-        .skip(usize::try_from(passed).unwrap_or(usize::MAX))
+        .filter(move |pos| list.get(*pos) == Some(element))
+        .skip(usize::try_from(to_skip).unwrap_or(usize::MAX))
 }

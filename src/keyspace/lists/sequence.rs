@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::keyspace::collections::chunks::Chunks;
-use crate::keyspace::cost::footprint::{ELEMENT, parts};
+use crate::keyspace::cost::footprint::{ELEMENT_COST, cost_of};
 
 /// Elements from left to right.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -23,11 +23,11 @@ impl List {
     }
 
     pub(crate) fn footprint(&self) -> u64 {
-        parts(self.len(), ELEMENT, self.bytes)
+        cost_of(self.len(), ELEMENT_COST, self.bytes)
     }
 
-    pub(crate) fn get(&self, place: usize) -> Option<&Bytes> {
-        self.elements.get(place)
+    pub(crate) fn get(&self, pos: usize) -> Option<&Bytes> {
+        self.elements.get(pos)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Bytes> {
@@ -35,10 +35,10 @@ impl List {
     }
 
     /// Replaces the element at a place, and gives the one that stood there.
-    pub(crate) fn replace(&mut self, place: usize, element: Bytes) -> Option<Bytes> {
-        let there = self.elements.get_mut(place)?;
-        self.bytes = self.bytes + element.len() - there.len();
-        Some(std::mem::replace(there, element))
+    pub(crate) fn replace(&mut self, pos: usize, element: Bytes) -> Option<Bytes> {
+        let slot = self.elements.get_mut(pos)?;
+        self.bytes = self.bytes + element.len() - slot.len();
+        Some(std::mem::replace(slot, element))
     }
 
     pub(crate) fn push_back(&mut self, element: Bytes) {
@@ -60,30 +60,30 @@ impl List {
     }
 
     /// Puts an element before the one at `place`, or behind all others.
-    pub(crate) fn insert(&mut self, place: usize, element: Bytes) {
+    pub(crate) fn insert(&mut self, pos: usize, element: Bytes) {
         self.bytes += element.len();
-        self.elements.insert(place, element);
+        self.elements.insert(pos, element);
     }
 
     /// Keeps the elements at `kept` alone; gives those before and those behind. Measures all but the longest of the three parts.
     pub(crate) fn trim(&mut self, kept: Range<usize>) -> [Self; 2] {
         let ends = self.elements.trim(kept).map(|elements| Self { elements, bytes: 0 });
-        let ([mut before, mut behind], mut left) = (ends, self.bytes);
-        let mut all = [&mut before, &mut behind, self];
+        let ([mut before, mut after], mut remaining) = (ends, self.bytes);
+        let mut all = [&mut before, &mut after, self];
         all.sort_by_key(|part| part.len());
         let [short @ .., longest] = all;
         for part in short {
             part.bytes = part.iter().map(Bytes::len).sum();
-            left -= part.bytes;
+            remaining -= part.bytes;
         }
-        longest.bytes = left;
-        [before, behind]
+        longest.bytes = remaining;
+        [before, after]
     }
 
     /// Keeps the elements that are wanted. Cost: O(n).
-    pub(crate) fn retain(&mut self, mut is_wanted: impl FnMut(&Bytes) -> bool) {
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&Bytes) -> bool) {
         self.elements.retain(|element| {
-            let stays = is_wanted(element);
+            let stays = keep(element);
             self.bytes -= if stays { 0 } else { element.len() };
             stays
         });

@@ -1,6 +1,6 @@
 //! Applies the script commands to the replicated state.
 //!
-//! Replays the writes of a script that the leader has run in `rehearsal.rs`. Runs no Lua.
+//! Replays the writes of a script that the leader has run in `speculative_run.rs`. Runs no Lua.
 //! Invariant: a script's writes take effect on the state on which it ran, or not at all.
 
 use super::store::ScriptStore;
@@ -18,17 +18,17 @@ impl Reader<'_> {
         let ScriptCommand::Exists { names } = command else {
             unreachable!("a write does not reach the reader")
         };
-        let is_kept = |name: &Option<ScriptName>| {
+        let exists = |name: &Option<ScriptName>| {
             Reply::flag(name.is_some_and(|name| self.keyspace.scripts.get(name).is_some()))
         };
-        Ok(Reply::Array(names.iter().map(is_kept).collect()))
+        Ok(Reply::Array(names.iter().map(exists).collect()))
     }
 }
 
 impl Writer<'_> {
     pub(crate) fn script(&mut self, command: &ScriptCommand, effects: &mut Effects) -> Reply {
         match command {
-            ScriptCommand::Ran(ran) => self.repeat(ran, effects),
+            ScriptCommand::Ran(ran) => self.replay(ran, effects),
             ScriptCommand::Loaded { body } => {
                 self.keyspace.scripts.load(body.clone());
                 Reply::Bulk(ScriptName::of(body).to_string().into())
@@ -45,19 +45,19 @@ impl Writer<'_> {
             | ScriptCommand::Load { .. }
             | ScriptCommand::Function(_)
             | ScriptCommand::Subscribers(_) => {
-                let Some(mut rehearsal) = effects.rehearsal.take() else {
+                let Some(mut runner) = effects.speculative_run.take() else {
                     // It came into the log by a way on which no leader runs scripts.
                     return Error::text("TRYAGAIN the script was not run; it had no effect").into();
                 };
-                let reply = rehearsal.run(self, command, effects);
-                effects.rehearsal = Some(rehearsal);
+                let reply = runner.run(self, command, effects);
+                effects.speculative_run = Some(runner);
                 reply
             }
         }
     }
 
     /// Does what a script did.
-    fn repeat(&mut self, ran: &Ran, effects: &mut Effects) -> Reply {
+    fn replay(&mut self, ran: &Ran, effects: &mut Effects) -> Reply {
         let Some(revision) = ran.revision else { return ran.reply.clone() };
         if revision != self.keyspace.revision {
             return Error::text("TRYAGAIN the script ran on another state; it had no effect")
@@ -65,7 +65,7 @@ impl Writer<'_> {
         }
         for write in &ran.writes {
             self.keyspace.revision = revision.saturating_add(write.after);
-            self.called(write, effects);
+            self.replay_write(write, effects);
         }
         self.keyspace.revision = revision.saturating_add(ran.calls);
         if let Some(body) = &ran.kept {
@@ -74,13 +74,13 @@ impl Writer<'_> {
         ran.reply.clone()
     }
 
-    fn called(&mut self, write: &Write, effects: &mut Effects) {
+    fn replay_write(&mut self, write: &Write, effects: &mut Effects) {
         // The reply was for the script, and is not kept until the entry is answered.
-        let elements = std::mem::take(&mut self.keyspace.elements);
-        self.keyspace.allowing(Allowance::Any, |state| {
+        let elements = std::mem::take(&mut self.keyspace.reply_elements);
+        self.keyspace.with_allowance(Allowance::Unlimited, |state| {
             state.operation(self.session, None, &write.operation(), effects)
         });
-        self.keyspace.elements = elements;
+        self.keyspace.reply_elements = elements;
     }
 }
 
@@ -96,13 +96,13 @@ mod tests {
         Command::parse(&words).unwrap()
     }
 
-    fn ask(keyspace: &mut Keyspace, command: Command) -> Reply {
+    fn apply(keyspace: &mut Keyspace, command: Command) -> Reply {
         let request = Request::One(Operation::new(0, command));
         keyspace.apply_request(Timestamp::from_millis(1), &request)
     }
 
     /// What a script did that began at `revision`: it called three commands, of which the last one wrote.
-    fn ran(revision: u64) -> Command {
+    fn script_effects(revision: u64) -> Command {
         let command = Written(command("INCR n"));
         let write = Write { after: 2, database: 0, binding: Default::default(), command };
         let (kept, reply) = (Some("return 1".into()), Reply::Integer(7));
@@ -111,25 +111,25 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_repeated_on_its_own_state_only() {
+    fn script_replays_only_on_the_state_it_ran_on() {
         let mut keyspace = Keyspace::new(Limits::default());
-        ask(&mut keyspace, command("SET k v"));
+        apply(&mut keyspace, command("SET k v"));
         for revision in [1, 3, 9] {
-            let Reply::Error(error) = ask(&mut keyspace.fork(), ran(revision)) else {
+            let Reply::Error(error) = apply(&mut keyspace.fork(), script_effects(revision)) else {
                 panic!("it ran at {revision}");
             };
             assert!(error.to_string().starts_with("TRYAGAIN "), "{error}");
         }
-        assert_eq!(ask(&mut keyspace, ran(2)), Reply::Integer(7));
+        assert_eq!(apply(&mut keyspace, script_effects(2)), Reply::Integer(7));
         assert_eq!(keyspace.revision(), 5, "reads count too: what is drawn at random follows it");
-        assert_eq!(ask(&mut keyspace, command("INCR n")), Reply::Integer(2));
+        assert_eq!(apply(&mut keyspace, command("INCR n")), Reply::Integer(2));
     }
 
     #[test]
-    fn kept_scripts_are_in_a_snapshot() {
+    fn snapshot_includes_stored_scripts() {
         let mut keyspace = Keyspace::new(Limits::default());
-        ask(&mut keyspace, ran(1));
-        ask(&mut keyspace, ScriptCommand::Loaded { body: "return 2".into() }.into());
+        apply(&mut keyspace, script_effects(1));
+        apply(&mut keyspace, ScriptCommand::Loaded { body: "return 2".into() }.into());
         let mut restore = Restore::new(Limits::default());
         keyspace.snapshot().chunks().for_each(|chunk| restore.feed(&chunk).unwrap());
         let restored = restore.finish().unwrap();

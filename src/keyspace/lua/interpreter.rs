@@ -1,13 +1,13 @@
 //! The two traits between the keyspace and the Lua runtime, so that neither knows the other.
 //!
-//! `rehearsal.rs` handles a script's calls.
+//! `speculative_run.rs` handles a script's calls.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::asking::Asking;
+use super::script_pubsub::ScriptPubSub;
 use crate::command::function::Library;
 use crate::command::script::{Ran, Run, ScriptName};
 use crate::command::users::User;
@@ -79,11 +79,11 @@ pub struct ScriptLimits {
 
 /// The scripts of one entry while they are run.
 #[derive(Debug)]
-pub(crate) struct Rehearsal {
+pub(crate) struct SpeculativeRun {
     pub(crate) interpreter: Box<dyn Interpreter>,
     pub(crate) limits: ScriptLimits,
     /// What each script did, in their order; none for one that has yet to be run.
-    pub(crate) ran: VecDeque<Option<Ran>>,
+    pub(crate) results: VecDeque<Option<Ran>>,
     pub(crate) stopped: Option<Stopped>,
-    pub(crate) asking: Asking,
+    pub(crate) pubsub: ScriptPubSub,
 }

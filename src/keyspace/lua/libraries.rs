@@ -9,16 +9,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::interpreter::{Rehearsal, Stopped};
-use super::rehearsal::too_much;
+use super::interpreter::{SpeculativeRun, Stopped};
+use super::speculative_run::entry_too_large;
 use crate::command::function::{
-    BYTES_MAX, FLAGS, FUNCTIONS_MAX, Function, FunctionCommand, Library, Policy, not_found,
-    quoting, too_many,
+    BYTES_MAX, FLAGS, FUNCTIONS_MAX, Function, FunctionCommand, Library, Policy, error_quoting,
+    not_found, too_many,
 };
 use crate::command::glob::Glob;
 use crate::command::script::{Ran, Run, no_script};
 use crate::command::{Error, Level, Reply, ScriptCommand, subscribers};
-use crate::keyspace::cost::footprint::{FUNCTION, Footprint, parts};
+use crate::keyspace::cost::footprint::{FUNCTION_COST, Footprint, cost_of};
 use crate::keyspace::{Effects, Keyspace};
 use crate::{codec, rdb};
 
@@ -28,14 +28,14 @@ pub(crate) struct Libraries(Arc<Inner>);
 
 #[derive(Clone, Debug, Default)]
 struct Inner {
-    by_name: BTreeMap<Bytes, Arc<Stored>>,
+    by_name: BTreeMap<Bytes, Arc<StoredLibrary>>,
     /// By the name of each function, in lower case.
-    by_function: BTreeMap<Vec<u8>, Arc<Stored>>,
+    by_function: BTreeMap<Vec<u8>, Arc<StoredLibrary>>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct Stored {
+struct StoredLibrary {
     library: Library,
     mentions_pubsub: bool,
 }
@@ -56,15 +56,15 @@ impl Libraries {
     }
 
     pub(in crate::keyspace) fn footprint(&self) -> u64 {
-        parts(self.0.by_function.len(), FUNCTION, self.0.bytes)
+        cost_of(self.0.by_function.len(), FUNCTION_COST, self.0.bytes)
     }
 
     /// Tells whether the library of a function has the word `pubsub`. None if there is no such function.
     pub(super) fn mentions_pubsub(&self, function: &[u8]) -> Option<bool> {
-        self.of_function(function).map(|stored| stored.mentions_pubsub)
+        self.library_of(function).map(|stored| stored.mentions_pubsub)
     }
 
-    fn of_function(&self, name: &[u8]) -> Option<&Stored> {
+    fn library_of(&self, name: &[u8]) -> Option<&StoredLibrary> {
         self.0.by_function.get(&name.to_ascii_lowercase()).map(|stored| &**stored)
     }
 
@@ -77,14 +77,14 @@ impl Libraries {
     fn add(&mut self, library: Library) -> Result<(), Error> {
         let inner = Arc::make_mut(&mut self.0);
         let mentions_pubsub = subscribers::is_mentioned(&library.code);
-        let stored = Arc::new(Stored { library, mentions_pubsub });
+        let stored = Arc::new(StoredLibrary { library, mentions_pubsub });
         let library = &stored.library;
         if inner.by_name.insert(library.name.clone(), Arc::clone(&stored)).is_some() {
-            return Err(quoting("Library ", &library.name, " already exists"));
+            return Err(error_quoting("Library ", &library.name, " already exists"));
         }
         for Function { name, .. } in &library.functions {
             if inner.by_function.insert(name.to_ascii_lowercase(), Arc::clone(&stored)).is_some() {
-                return Err(quoting("Function ", name, " already exists"));
+                return Err(error_quoting("Function ", name, " already exists"));
             }
         }
         inner.bytes = inner.bytes.saturating_add(library.size());
@@ -109,8 +109,8 @@ impl Libraries {
             let pattern =
                 pattern.as_ref().map_or_else(|| b"*".to_vec(), |it| it.to_ascii_lowercase());
             let glob = Glob::new(&pattern);
-            let meant = self.iter().filter(|it| glob.matches(&it.name.to_ascii_lowercase()));
-            return Reply::Array(meant.map(|library| describe(library, *with_code)).collect());
+            let matching = self.iter().filter(|it| glob.matches(&it.name.to_ascii_lowercase()));
+            return Reply::Array(matching.map(|library| describe(library, *with_code)).collect());
         }
         if matches!(command, FunctionCommand::Dump) {
             return Reply::Bulk(rdb::dump_libraries(self.iter().map(|it| &*it.code)).into());
@@ -151,7 +151,7 @@ impl Keyspace {
     /// The text that a script or a function runs, and whether it is to be kept for `EVALSHA`.
     pub(super) fn source_of(&self, run: &Run) -> Result<(Bytes, bool), Error> {
         if let Some(name) = run.function() {
-            let stored = self.libraries.of_function(name).ok_or_else(not_found)?;
+            let stored = self.libraries.library_of(name).ok_or_else(not_found)?;
             return Ok((stored.library.code.clone(), false));
         }
         let body = self.scripts.get(run.name).or(run.body.as_ref()).ok_or_else(no_script)?;
@@ -175,7 +175,7 @@ impl Keyspace {
                     Some(name)
                         if *policy == Policy::Append && self.libraries.get(name).is_some() =>
                     {
-                        Err(quoting("Library '", name, "' already exists"))
+                        Err(error_quoting("Library '", name, "' already exists"))
                     }
                     name => self
                         .install(libraries, *policy)
@@ -209,14 +209,14 @@ impl Keyspace {
             next.remove(&library.name);
         }
         libraries.iter().try_for_each(|library| next.add(library.clone()))?;
-        let all = next.footprint().saturating_sub(self.libraries.footprint());
-        self.check_growth(Footprint { all, reserved: 0 }, |limit| limit)?;
+        let total = next.footprint().saturating_sub(self.libraries.footprint());
+        self.check_growth(Footprint { total, reserved: 0 }, |limit| limit)?;
         self.replace_libraries(next);
         Ok(())
     }
 }
 
-impl Rehearsal {
+impl SpeculativeRun {
     /// Runs the code of the libraries that a command brings, and installs them.
     pub(super) fn load_libraries(
         &mut self,
@@ -240,8 +240,9 @@ impl Rehearsal {
         }
         let libraries = loaded.iter().cloned().collect();
         let install = FunctionCommand::Install { libraries, policy, is_load };
-        let (size, left) = (codec::size_of(&install), self.limits.bytes_max);
-        self.limits.bytes_max = left.checked_sub(size).ok_or_else(|| too_much(size, left))?;
+        let (size, budget) = (codec::size_of(&install), self.limits.bytes_max);
+        self.limits.bytes_max =
+            budget.checked_sub(size).ok_or_else(|| entry_too_large(size, budget))?;
         let reply = keyspace.function(&install, effects);
         if let Reply::Error(error) = reply {
             return Ok(Ran::nothing(error));

@@ -2,9 +2,9 @@
 //!
 //! The Lua runtime itself is in `src/scripts`.
 
-pub(super) mod asking;
 pub(super) mod commands;
 pub(super) mod interpreter;
 pub(super) mod libraries;
-pub(super) mod rehearsal;
+pub(super) mod script_pubsub;
+pub(super) mod speculative_run;
 pub(super) mod store;

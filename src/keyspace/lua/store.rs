@@ -10,11 +10,11 @@ use bytes::Bytes;
 use crate::command::script::ScriptName;
 
 /// The most scripts that are kept.
-const KEPT_MAX: usize = 10_000;
+const SCRIPTS_MAX: usize = 10_000;
 /// The most bytes that they have together.
-const KEPT_BYTES_MAX: usize = 32 * 1024 * 1024;
+const STORE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// A script that is used is kept anew when new scripts of this weight have come since: well before a tenth of the store has.
-const AGE_MAX: usize = KEPT_BYTES_MAX / 32;
+const AGE_MAX: usize = STORE_BYTES_MAX / 32;
 
 /// The scripts that are kept. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,7 @@ struct Inner {
     /// Empty below level 3, where `SCRIPT LOAD` counts as `EVAL`.
     loaded: Queue,
     /// The weight of all new scripts so far. It differs between nodes, and only the leader's choices depend on it.
-    arrived: usize,
+    added_weight: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -35,9 +35,9 @@ struct StoredScript {
     body: Bytes,
     is_loaded: bool,
     /// Its place in its queue.
-    place: u64,
+    position: u64,
     /// [`Inner::arrived`] when it got that place.
-    since: usize,
+    stored_at: usize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -49,7 +49,7 @@ struct Queue {
 
 impl ScriptStore {
     pub(crate) fn get(&self, name: ScriptName) -> Option<&Bytes> {
-        self.0.bodies.get(&name).map(|kept| &kept.body)
+        self.0.bodies.get(&name).map(|script| &script.body)
     }
 
     /// Tells whether a script that is used now should be kept: it is unknown, or on its way to eviction.
@@ -57,7 +57,7 @@ impl ScriptStore {
         self.0
             .bodies
             .get(&name)
-            .is_none_or(|kept| self.0.arrived.wrapping_sub(kept.since) > AGE_MAX)
+            .is_none_or(|script| self.0.added_weight.wrapping_sub(script.stored_at) > AGE_MAX)
     }
 
     /// Keeps a script as the youngest one. One that was loaded stays so.
@@ -95,15 +95,16 @@ impl Inner {
         let name = ScriptName::of(&body);
         let before = self.remove(name);
         if before.is_none() {
-            let weight = body.len().saturating_add(KEPT_BYTES_MAX / KEPT_MAX);
-            self.arrived = self.arrived.wrapping_add(weight);
+            let weight = body.len().saturating_add(STORE_BYTES_MAX / SCRIPTS_MAX);
+            self.added_weight = self.added_weight.wrapping_add(weight);
         }
         let is_loaded = is_loaded || before.is_some_and(|before| before.is_loaded);
         let queue = self.queue(is_loaded);
-        let place = queue.order.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
+        let position = queue.order.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
         queue.bytes = queue.bytes.saturating_add(body.len());
-        queue.order.insert(place, name);
-        self.bodies.insert(name, StoredScript { body, is_loaded, place, since: self.arrived });
+        queue.order.insert(position, name);
+        self.bodies
+            .insert(name, StoredScript { body, is_loaded, position, stored_at: self.added_weight });
         while let Some(evicted) = self.next_evicted(name) {
             self.remove(evicted);
         }
@@ -112,23 +113,23 @@ impl Inner {
     /// The script that must go next, if the store is too full. Never `newest`.
     fn next_evicted(&self, newest: ScriptName) -> Option<ScriptName> {
         let Self { evaluated, loaded, .. } = self;
-        let has_its_tenth = if self.bodies.len() > KEPT_MAX {
-            evaluated.order.len() > KEPT_MAX / 10
-        } else if evaluated.bytes.saturating_add(loaded.bytes) > KEPT_BYTES_MAX {
-            evaluated.bytes > KEPT_BYTES_MAX / 10
+        let is_over_share = if self.bodies.len() > SCRIPTS_MAX {
+            evaluated.order.len() > SCRIPTS_MAX / 10
+        } else if evaluated.bytes.saturating_add(loaded.bytes) > STORE_BYTES_MAX {
+            evaluated.bytes > STORE_BYTES_MAX / 10
         } else {
             return None;
         };
-        let queues = if has_its_tenth { [evaluated, loaded] } else { [loaded, evaluated] };
+        let queues = if is_over_share { [evaluated, loaded] } else { [loaded, evaluated] };
         queues.into_iter().flat_map(|queue| queue.order.values()).copied().find(|it| *it != newest)
     }
 
     fn remove(&mut self, name: ScriptName) -> Option<StoredScript> {
-        let kept = self.bodies.remove(&name)?;
-        let queue = self.queue(kept.is_loaded);
-        queue.order.remove(&kept.place);
-        queue.bytes = queue.bytes.saturating_sub(kept.body.len());
-        Some(kept)
+        let script = self.bodies.remove(&name)?;
+        let queue = self.queue(script.is_loaded);
+        queue.order.remove(&script.position);
+        queue.bytes = queue.bytes.saturating_sub(script.body.len());
+        Some(script)
     }
 }
 
@@ -137,32 +138,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_scripts_make_space() {
+    fn oldest_scripts_are_evicted() {
         let mut scripts = ScriptStore::default();
         let body = |number: usize| Bytes::from(format!("return {number}"));
-        for number in 0..KEPT_MAX + 10 {
+        for number in 0..SCRIPTS_MAX + 10 {
             scripts.keep(body(number));
             // One that is loaded again is young again.
             scripts.keep(body(0));
         }
-        assert_eq!(scripts.0.bodies.len(), KEPT_MAX);
-        assert_eq!(scripts.0.evaluated.order.len(), KEPT_MAX);
+        assert_eq!(scripts.0.bodies.len(), SCRIPTS_MAX);
+        assert_eq!(scripts.0.evaluated.order.len(), SCRIPTS_MAX);
         let is_kept = |number| scripts.get(ScriptName::of(&body(number))).is_some();
         assert!(is_kept(0) && !is_kept(1) && !is_kept(10) && is_kept(11));
-        let large = Bytes::from(vec![b' '; KEPT_BYTES_MAX]);
+        let large = Bytes::from(vec![b' '; STORE_BYTES_MAX]);
         scripts.keep(large.clone());
         assert_eq!(scripts.bodies().collect::<Vec<_>>(), [&large]);
     }
 
     #[test]
-    fn loaded_and_evaluated_scripts_do_not_drive_each_other_out() {
+    fn loaded_and_evaluated_scripts_each_keep_their_share() {
         let mut scripts = ScriptStore::default();
         let body = |number: usize| Bytes::from(format!("return {number}"));
         scripts.load(body(0));
-        (0..KEPT_MAX + 10).for_each(|number| scripts.keep(body(number)));
+        (0..SCRIPTS_MAX + 10).for_each(|number| scripts.keep(body(number)));
         assert_eq!(scripts.loaded().collect::<Vec<_>>(), [&body(0)]);
-        (KEPT_MAX * 2..KEPT_MAX * 3).for_each(|number| scripts.load(body(number)));
-        assert_eq!(scripts.bodies().count(), KEPT_MAX);
-        assert_eq!(scripts.evaluated().count(), KEPT_MAX / 10);
+        (SCRIPTS_MAX * 2..SCRIPTS_MAX * 3).for_each(|number| scripts.load(body(number)));
+        assert_eq!(scripts.bodies().count(), SCRIPTS_MAX);
+        assert_eq!(scripts.evaluated().count(), SCRIPTS_MAX / 10);
     }
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::value::{Collection, Record, Value};
 use crate::command::Error;
 use crate::ids::SessionId;
-use crate::keyspace::Tally;
+use crate::keyspace::KeyStats;
 use crate::keyspace::expiry::deadline::{Clocks, Deadline};
 use crate::keyspace::{Keyspace, Owner, What};
 use crate::time::Timestamp;
@@ -25,12 +25,12 @@ pub(crate) struct Reader<'a> {
     /// The leader's clock when the read was confirmed, at least the replicated one.
     pub(crate) at: Timestamp,
     /// Where it is noted what the read comes across; nowhere for a command that writes.
-    pub(crate) notes: Option<&'a Notes>,
+    pub(crate) context: Option<&'a ReadContext>,
 }
 
 /// What a read comes across, beside its reply.
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
+pub(crate) struct ReadContext {
     /// Keys that were looked for and were not there, if that is wanted.
     pub(crate) misses: Option<RefCell<Vec<Bytes>>>,
     /// Whether a key was hidden whose time has passed, but not yet by the replicated clock.
@@ -38,9 +38,9 @@ pub(crate) struct Notes {
     /// Makes what this read draws differ from other reads of the same state.
     pub(crate) rng_seed: u64,
     /// Its hits and misses.
-    pub(crate) tally: Cell<Tally>,
+    pub(crate) stats: Cell<KeyStats>,
     /// Whether the keys that it finds count as used, for eviction.
-    pub(crate) is_use: bool,
+    pub(crate) is_access: bool,
     /// Whether it is part of an entry after all.
     pub(crate) is_logged: bool,
 }
@@ -49,14 +49,14 @@ impl<'a> Reader<'a> {
     /// The record of a key that is alive.
     pub(crate) fn record(&self, key: &[u8]) -> Option<&'a Record> {
         let record = self.peek(key);
-        if let Some(notes) = self.notes {
-            let mut tally = notes.tally.get();
-            tally += Tally::lookup(record.is_some());
-            notes.tally.set(tally);
+        if let Some(context) = self.context {
+            let mut stats = context.stats.get();
+            stats += KeyStats::lookup(record.is_some());
+            context.stats.set(stats);
         }
         if record.is_some() {
-            self.note_read(key);
-        } else if let Some(misses) = self.notes.and_then(|notes| notes.misses.as_ref()) {
+            self.track_read(key);
+        } else if let Some(misses) = self.context.and_then(|context| context.misses.as_ref()) {
             misses.borrow_mut().push(Bytes::copy_from_slice(key));
         }
         record
@@ -65,7 +65,7 @@ impl<'a> Reader<'a> {
     /// The same, for commands that look behind a key and do not count as reads of it.
     pub(crate) fn peek(&self, key: &[u8]) -> Option<&'a Record> {
         let record = self.keyspace.databases.get(usize::from(self.database))?.get(key)?;
-        self.sees(record).then_some(record)
+        self.is_visible(record).then_some(record)
     }
 
     /// What the clocks say to this read.
@@ -75,18 +75,18 @@ impl<'a> Reader<'a> {
 
     /// Tells whether a record is alive for this read. A key is gone when the log says so: that this read hides one earlier is
     /// noted, so that the reply is not given before.
-    pub(crate) fn sees(&self, record: &Record) -> bool {
+    pub(crate) fn is_visible(&self, record: &Record) -> bool {
         let is_live = record.is_live(self.clocks());
         if !is_live && self.keyspace.is_live(record) {
-            self.note_overdue();
+            self.mark_overdue();
         }
         is_live
     }
 
     /// Notes that something was hidden that the log has not yet declared gone.
-    pub(crate) fn note_overdue(&self) {
-        if let Some(notes) = self.notes {
-            notes.is_overdue.set(true);
+    pub(crate) fn mark_overdue(&self) {
+        if let Some(context) = self.context {
+            context.is_overdue.set(true);
         }
     }
 
@@ -118,9 +118,9 @@ impl<'a> Reader<'a> {
 
 /// Whether to make a key that does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Missing {
+pub(crate) enum IfMissing {
     Create,
-    Leave,
+    Skip,
 }
 
 /// Whether an edit changed anything; only a change moves the revision of a key.
@@ -152,7 +152,7 @@ impl Writer<'_> {
     /// Reads as the state stands in the middle of this entry.
     pub(crate) fn reader(&self) -> Reader<'_> {
         let Self { ref keyspace, database, .. } = *self;
-        Reader { keyspace, database, at: keyspace.now, notes: None }
+        Reader { keyspace, database, at: keyspace.now, context: None }
     }
 
     /// The same, in another database.
@@ -168,8 +168,8 @@ impl Writer<'_> {
 
     /// Notes what happened to a key of this database.
     #[inline]
-    pub(crate) fn note(&mut self, key: &Bytes, what: What) {
-        self.keyspace.notifications.note(self.database, key, what);
+    pub(crate) fn notify(&mut self, key: &Bytes, what: What) {
+        self.keyspace.notifications.emit(self.database, key, what);
     }
 
     /// Puts a value behind a key, whatever stood there, with the given deadline; it is bound to no owner. A deadline
@@ -180,34 +180,39 @@ impl Writer<'_> {
             return;
         }
         self.keyspace.bound.detach(self.database, key);
-        self.place(key, value, deadline);
+        self.put_keeping_stakes(key, value, deadline);
     }
 
     /// The same for a deadline that has not passed, and who owns the value stays.
-    pub(crate) fn place(&mut self, key: &Bytes, value: Value, deadline: Option<Deadline>) {
-        let can_be_waited_for = matches!(value, Value::List(_) | Value::Sorted(_));
+    pub(crate) fn put_keeping_stakes(
+        &mut self,
+        key: &Bytes,
+        value: Value,
+        deadline: Option<Deadline>,
+    ) {
+        let is_poppable = matches!(value, Value::List(_) | Value::Sorted(_));
         let is_stream = matches!(value, Value::Stream(_));
         let record = Record::new(value, deadline, self.keyspace.revision);
         let Some(database) = self.keyspace.databases.get_mut(usize::from(self.database)) else {
             return;
         };
         let old = database.insert(key, record);
-        self.keyspace.changes.note(key);
-        self.keyspace.note_write(self.database, key);
+        self.keyspace.changes.record(key);
+        self.keyspace.track_write(self.database, key);
         if old.as_ref().is_some_and(|old| !self.keyspace.is_live(old)) {
-            self.note(key, What::Expired);
-            self.note(key, What::New);
+            self.notify(key, What::Expired);
+            self.notify(key, What::New);
         } else if old.is_none() {
-            self.note(key, What::New);
+            self.notify(key, What::New);
         }
-        self.keyspace.removed.record(old);
-        if can_be_waited_for {
+        self.keyspace.removed.add_record(old);
+        if is_poppable {
             self.keyspace.waits.mark_ready(self.database, key);
         } else {
             self.keyspace.waits.mark_gone(self.database, key);
         }
         if is_stream {
-            self.keyspace.grown.note(self.database, key);
+            self.keyspace.grown_streams.insert(self.database, key);
         }
     }
 
@@ -217,24 +222,24 @@ impl Writer<'_> {
         if self.keyspace.is_live(&record) {
             return Some(record);
         }
-        self.keyspace.removed.value(record.value);
+        self.keyspace.removed.add_value(record.value);
         None
     }
 
     /// Removes a key on demand. Tells whether it was alive.
     pub(crate) fn delete(&mut self, key: &Bytes) -> bool {
-        let was_there = self.delete_quietly(key);
-        if was_there {
-            self.note(key, What::Delete);
+        let existed = self.delete_quietly(key);
+        if existed {
+            self.notify(key, What::Delete);
         }
-        was_there
+        existed
     }
 
     fn delete_quietly(&mut self, key: &[u8]) -> bool {
         let record = self.remove(key);
-        let was_there = record.is_some();
-        self.keyspace.removed.record(record);
-        was_there
+        let existed = record.is_some();
+        self.keyspace.removed.add_record(record);
+        existed
     }
 
     /// Gives a live key another deadline, or none. One that has passed removes the key. Tells whether the key was there.
@@ -246,12 +251,12 @@ impl Writer<'_> {
             return self.delete(key);
         }
         match (record.deadline(), deadline) {
-            (_, Some(_)) => self.note(key, What::Expire),
-            (Some(_), None) => self.note(key, What::Persist),
+            (_, Some(_)) => self.notify(key, What::Expire),
+            (Some(_), None) => self.notify(key, What::Persist),
             (None, None) => {}
         }
-        self.keyspace.changes.note(key);
-        self.keyspace.note_write(self.database, key);
+        self.keyspace.changes.record(key);
+        self.keyspace.track_write(self.database, key);
         let revision = self.keyspace.revision;
         let Some(database) = self.keyspace.databases.get_mut(usize::from(self.database)) else {
             return false;
@@ -277,7 +282,8 @@ impl Writer<'_> {
             return Ok(None);
         };
         let slot = database.get_mut(key).filter(|slot| {
-            !slot.deadline.is_some_and(|due| clocks.has_passed(due)) && !slot.value.is_gone(clocks)
+            !slot.deadline.is_some_and(|due| clocks.has_passed(due))
+                && !slot.value.is_all_expired(clocks)
         });
         let Some(slot) = slot else { return Ok(None) };
         let (before, size_before) = (slot.value.first_due(), slot.value.footprint());
@@ -287,11 +293,11 @@ impl Writer<'_> {
             *slot.revision = revision;
             let after = slot.value.first_due();
             database.set_first_due(key, before, after);
-            self.keyspace.changes.note(key);
+            self.keyspace.changes.record(key);
         }
         // Also without a change that `WATCH` sees: the groups of a stream grow that way.
         database.footprint.change(key, size_before, size_after);
-        self.keyspace.note_write(self.database, key);
+        self.keyspace.track_write(self.database, key);
         edited.map(|(result, _)| Some(result))
     }
 
@@ -305,7 +311,7 @@ impl Writer<'_> {
     pub(crate) fn edit<C: Collection, R>(
         &mut self,
         key: &Bytes,
-        missing: Missing,
+        missing: IfMissing,
         what: Option<What>,
         edit: impl FnOnce(&mut C) -> Result<(R, Change), Error>,
     ) -> Result<Option<R>, Error> {
@@ -319,20 +325,20 @@ impl Writer<'_> {
             Ok(outcome)
         })?;
         if let Some(what) = what.filter(|_| changed == Change::Changed) {
-            self.note(key, what);
+            self.notify(key, what);
         }
         if emptied {
             self.remove(key);
             if what.is_some() {
-                self.note(key, What::Delete);
+                self.notify(key, What::Delete);
             }
         }
-        if let (None, Missing::Create, Some(edit)) = (&result, missing, edit) {
+        if let (None, IfMissing::Create, Some(edit)) = (&result, missing, edit) {
             let mut collection = C::default();
             let (result, _) = edit(&mut collection)?;
             if !collection.is_empty() {
                 self.put(key, collection.into_value(), None);
-                what.into_iter().for_each(|what| self.note(key, what));
+                what.into_iter().for_each(|what| self.notify(key, what));
             }
             return Ok(Some(result));
         }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::shards::hash_of;
 
 /// How many deletions are remembered.
-pub(crate) const REMEMBERED: usize = 16_384;
+pub(crate) const DELETIONS_MAX: usize = 16_384;
 
 /// The latest deletions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -45,11 +45,11 @@ impl From<StoredDeletions> for Deletions {
 
 impl Deletions {
     /// Notes that the key went at `revision`.
-    pub(crate) fn note(&mut self, database: u8, key: &[u8], revision: u64) {
-        let hash = mix(database, key);
+    pub(crate) fn record(&mut self, database: u8, key: &[u8], revision: u64) {
+        let hash = key_hash(database, key);
         self.order.push_back((hash, revision));
         self.latest.insert(hash, revision);
-        if self.order.len() > REMEMBERED
+        if self.order.len() > DELETIONS_MAX
             && let Some((hash, revision)) = self.order.pop_front()
         {
             self.forgotten_up_to = revision;
@@ -60,22 +60,22 @@ impl Deletions {
     }
 
     /// Notes that any key of any database may have gone at `revision`.
-    pub(crate) fn note_all(&mut self, revision: u64) {
+    pub(crate) fn record_all(&mut self, revision: u64) {
         *self = Self { forgotten_up_to: revision, ..Self::default() };
     }
 
     /// Tells whether the key may have been deleted after `revision`.
-    pub(crate) fn may_be_since(&self, database: u8, key: &[u8], revision: u64) -> bool {
-        revision < self.forgotten_up_to || self.is_since(database, key, revision)
+    pub(crate) fn maybe_deleted_since(&self, database: u8, key: &[u8], revision: u64) -> bool {
+        revision < self.forgotten_up_to || self.deleted_since(database, key, revision)
     }
 
     /// Returns whether a deletion of the key after `revision` is still remembered.
-    pub(crate) fn is_since(&self, database: u8, key: &[u8], revision: u64) -> bool {
-        self.latest.get(&mix(database, key)).is_some_and(|at| *at > revision)
+    pub(crate) fn deleted_since(&self, database: u8, key: &[u8], revision: u64) -> bool {
+        self.latest.get(&key_hash(database, key)).is_some_and(|at| *at > revision)
     }
 }
 
-fn mix(database: u8, key: &[u8]) -> u64 {
+fn key_hash(database: u8, key: &[u8]) -> u64 {
     hash_of(key) ^ u64::from(database).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
@@ -84,16 +84,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_forgotten_deletion_counts_as_one() {
+    fn deletion_is_assumed_once_history_is_lost() {
         let mut deletions = Deletions::default();
-        deletions.note(0, b"a", 5);
-        assert!(deletions.may_be_since(0, b"a", 4));
-        assert!(!deletions.may_be_since(0, b"a", 5));
-        assert!(!deletions.may_be_since(1, b"a", 4));
-        for revision in 6..=(6 + REMEMBERED as u64) {
-            deletions.note(0, b"b", revision);
+        deletions.record(0, b"a", 5);
+        assert!(deletions.maybe_deleted_since(0, b"a", 4));
+        assert!(!deletions.maybe_deleted_since(0, b"a", 5));
+        assert!(!deletions.maybe_deleted_since(1, b"a", 4));
+        for revision in 6..=(6 + DELETIONS_MAX as u64) {
+            deletions.record(0, b"b", revision);
         }
-        assert!(deletions.may_be_since(0, b"a", 4), "forgotten, hence assumed");
-        assert!(!deletions.may_be_since(0, b"a", 6 + REMEMBERED as u64));
+        assert!(deletions.maybe_deleted_since(0, b"a", 4), "forgotten, hence assumed");
+        assert!(!deletions.maybe_deleted_since(0, b"a", 6 + DELETIONS_MAX as u64));
     }
 }

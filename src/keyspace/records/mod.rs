@@ -1,8 +1,8 @@
 //! How a database stores its keys and values, and how commands reach them.
 
 pub(super) mod access;
-pub(super) mod census;
+pub(super) mod deferred_drop;
 pub(super) mod deletions;
-pub(super) mod removed;
 pub(super) mod shards;
+pub(super) mod type_counts;
 pub(super) mod value;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::collections::btree_set::Range;
 use std::sync::Arc;
 
-use super::census::Census;
+use super::type_counts::TypeCounts;
 use super::value::{Record, Value};
 use crate::keyspace::Size;
 use crate::keyspace::collections::table::Table;
@@ -35,7 +35,7 @@ pub(crate) struct Database {
     /// Empty until the first key is set, then [`SHARDS`] long.
     pub(crate) shards: Vec<Arc<Shard>>,
     len: usize,
-    pub(crate) census: Census,
+    pub(crate) type_counts: TypeCounts,
     /// The size of all records. Code that edits a value in place notes the change here.
     pub(crate) footprint: Footprint,
     /// Every key that has a deadline. Shared with a fork until one of them changes it.
@@ -43,12 +43,12 @@ pub(crate) struct Database {
     /// Every hash whose fields expire, with the earliest of their deadlines of each kind.
     pub(crate) due_fields: Arc<Deadlines>,
     /// The keyspace's revision when all keys changed at once (`SWAPDB`); counts for each of them.
-    pub(crate) swapped: u64,
+    pub(crate) swap_revision: u64,
 }
 
 /// What may be edited in place of a record.
 #[derive(Debug)]
-pub(crate) struct Slot<'a> {
+pub(crate) struct RecordMut<'a> {
     pub(crate) value: &'a mut Value,
     pub(crate) revision: &'a mut u64,
     pub(crate) deadline: Option<Deadline>,
@@ -64,11 +64,11 @@ impl Database {
         self.shards.get(shard_of(key))?.get(key)
     }
 
-    pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<Slot<'_>> {
+    pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<RecordMut<'_>> {
         let record = self.record_mut(key)?;
         let deadline = record.deadline();
         let Record { value, revision, .. } = record;
-        Some(Slot { value, revision, deadline })
+        Some(RecordMut { value, revision, deadline })
     }
 
     /// Puts a record behind `key` and gives the one that stood there.
@@ -78,35 +78,35 @@ impl Database {
         }
         let shard = Arc::make_mut(self.shards.get_mut(shard_of(key))?);
         let (deadline, fields) = (record.deadline(), record.value.first_due());
-        self.census.add(record.value.type_name());
+        self.type_counts.add(record.value.type_name());
         let size = record.footprint(key);
         let old = shard.insert(key.into(), record);
         self.footprint.change(key, old.as_ref().map_or(0, |old| old.footprint(key)), size);
         if let Some(old) = &old {
-            self.census.remove(old.value.type_name());
+            self.type_counts.remove(old.value.type_name());
         } else {
             self.len += 1;
         }
         let before = old.as_ref().map_or([None; 2], |old| old.value.first_due());
         self.set_first_due(key, before, fields);
         let before = old.as_ref().and_then(Record::deadline);
-        replace(&mut self.deadlines, key, [before], [deadline]);
+        reindex(&mut self.deadlines, key, [before], [deadline]);
         old
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Record> {
-        let record = self.writable(key)?.swap_remove(key)?;
+        let record = self.shard_mut(key)?.swap_remove(key)?;
         self.len -= 1;
         self.footprint.change(key, record.footprint(key), 0);
-        self.census.remove(record.value.type_name());
-        replace(&mut self.deadlines, key, [record.deadline()], [None]);
+        self.type_counts.remove(record.value.type_name());
+        reindex(&mut self.deadlines, key, [record.deadline()], [None]);
         self.set_first_due(key, record.value.first_due(), [None; 2]);
         Some(record)
     }
 
     /// Takes note that the earliest deadlines of the fields of a hash are others than before.
     pub(crate) fn set_first_due(&mut self, key: &[u8], before: FirstDue, after: FirstDue) {
-        replace(&mut self.due_fields, key, before, after);
+        reindex(&mut self.due_fields, key, before, after);
     }
 
     /// Gives a key another deadline, or none. Tells whether the key was there.
@@ -118,7 +118,7 @@ impl Database {
         record.set_deadline(deadline);
         let (after, size_after) = (record.deadline(), record.footprint(key));
         self.footprint.change(key, size_before, size_after);
-        replace(&mut self.deadlines, key, [before], [after]);
+        reindex(&mut self.deadlines, key, [before], [after]);
         true
     }
 
@@ -140,20 +140,20 @@ impl Database {
     }
 
     /// How many keys are due.
-    pub(crate) fn due(&self, clocks: Clocks) -> usize {
-        passed(&self.deadlines, clocks).count()
+    pub(crate) fn expired_count(&self, clocks: Clocks) -> usize {
+        expired_keys(&self.deadlines, clocks).count()
     }
 
     /// How many hashes are not due, but all their fields are.
-    fn gone(&self, clocks: Clocks) -> usize {
+    fn emptied_hash_count(&self, clocks: Clocks) -> usize {
         let is_gone = |key: &&Text| {
             let record = self.get(key);
             record.is_some_and(|record| {
-                record.value.is_gone(clocks)
+                record.value.is_all_expired(clocks)
                     && !record.deadline().is_some_and(|deadline| clocks.has_passed(deadline))
             })
         };
-        let keys: BTreeSet<_> = passed(&self.due_fields, clocks).filter(is_gone).collect();
+        let keys: BTreeSet<_> = expired_keys(&self.due_fields, clocks).filter(is_gone).collect();
         keys.len()
     }
 
@@ -169,9 +169,9 @@ impl Database {
 
     /// How many keys are not due.
     pub(crate) fn size(&self, clocks: Clocks) -> Size {
-        let due = self.due(clocks);
+        let due = self.expired_count(clocks);
         let (keys, expiring) = (self.len, self.deadlines.len());
-        let keys = keys.saturating_sub(due).saturating_sub(self.gone(clocks));
+        let keys = keys.saturating_sub(due).saturating_sub(self.emptied_hash_count(clocks));
         Size { keys, expiring: expiring.saturating_sub(due) }
     }
 
@@ -192,13 +192,13 @@ impl Database {
     }
 
     fn record_mut(&mut self, key: &[u8]) -> Option<&mut Record> {
-        let shard = self.writable(key)?;
-        let place = shard.place_of(key)?;
-        shard.value_mut(place)
+        let shard = self.shard_mut(key)?;
+        let pos = shard.position_of(key)?;
+        shard.value_mut(pos)
     }
 
     /// The shard of a key, to be written. One that is shared with a snapshot is copied only if the key is in it.
-    fn writable(&mut self, key: &[u8]) -> Option<&mut Shard> {
+    fn shard_mut(&mut self, key: &[u8]) -> Option<&mut Shard> {
         let shard = self.shards.get_mut(shard_of(key))?;
         if Arc::get_mut(shard).is_none() && !shard.contains_key(key) {
             return None;
@@ -208,7 +208,7 @@ impl Database {
 }
 
 /// Lets a key stand under other deadlines than before.
-fn replace<const N: usize>(
+fn reindex<const N: usize>(
     deadlines: &mut Arc<Deadlines>,
     key: &[u8],
     before: [Option<Deadline>; N],
@@ -231,7 +231,7 @@ fn by_kind(deadlines: &Deadlines) -> [Range<'_, (Deadline, Text)>; 2] {
 }
 
 /// The keys whose deadlines have passed.
-fn passed(deadlines: &Deadlines, clocks: Clocks) -> impl Iterator<Item = &Text> {
+fn expired_keys(deadlines: &Deadlines, clocks: Clocks) -> impl Iterator<Item = &Text> {
     let is_due = move |(deadline, _): &&(Deadline, Text)| clocks.has_passed(*deadline);
     let due = by_kind(deadlines).into_iter().flat_map(move |kind| kind.take_while(is_due));
     due.map(|(_, key)| key)
@@ -245,11 +245,11 @@ pub(crate) fn shard_of(key: &[u8]) -> usize {
 
 /// FNV-1a over `bytes`, 64 bits wide.
 pub(crate) fn hash_of(bytes: &[u8]) -> u64 {
-    hash_on(0xcbf2_9ce4_8422_2325, bytes)
+    extend_hash(0xcbf2_9ce4_8422_2325, bytes)
 }
 
 /// Goes on with a hash of [`hash_of`] over more bytes.
-pub(crate) fn hash_on(hash: u64, bytes: &[u8]) -> u64 {
+pub(crate) fn extend_hash(hash: u64, bytes: &[u8]) -> u64 {
     bytes
         .iter()
         .fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3))
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_behind_a_snapshot_copies_a_part_of_a_large_shard() {
+    fn write_after_a_snapshot_copies_only_part_of_a_shard() {
         let names = (0_u32..).map(|number| number.to_string());
         let keys: Vec<_> = names.filter(|key| shard_of(key.as_bytes()) == 7).take(1_500).collect();
         let mut database = Database::default();
@@ -284,8 +284,7 @@ mod tests {
         assert_eq!(snapshot.get(last), Some(&record(1)));
         assert_eq!(database.get(last), Some(&record(2)));
 
-        let same =
-            keys.iter().map(|key| [&snapshot, &database].map(|home| home.get(key.as_bytes())));
+        let same = keys.iter().map(|key| [&snapshot, &database].map(|db| db.get(key.as_bytes())));
         let same = same.filter(|[old, new]| std::ptr::eq(old.unwrap(), new.unwrap())).count();
         assert!(same >= 1_000, "of {} records {same} are shared", keys.len());
     }

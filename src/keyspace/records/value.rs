@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::command::arguments::parse_integer;
 use crate::keyspace::collections::table::Table;
 use crate::keyspace::collections::text::Text;
-use crate::keyspace::expiry::deadline::{Clocks, Deadline, Until};
+use crate::keyspace::expiry::deadline::{Clocks, Deadline, PackedDeadline};
 use crate::keyspace::hashes::fields::FirstDue;
 pub(crate) use crate::keyspace::hashes::fields::Hash;
 pub(crate) use crate::keyspace::lists::sequence::List;
@@ -58,8 +58,8 @@ impl Value {
     }
 
     /// Tells whether nothing is left of it: it is a hash whose fields have all expired.
-    pub(crate) fn is_gone(&self, clocks: Clocks) -> bool {
-        if let Self::Hash(hash) = self { hash.is_gone(clocks) } else { false }
+    pub(crate) fn is_all_expired(&self, clocks: Clocks) -> bool {
+        if let Self::Hash(hash) = self { hash.is_all_expired(clocks) } else { false }
     }
 }
 
@@ -69,27 +69,27 @@ pub(crate) struct Record {
     pub(crate) value: Value,
     /// The keyspace's revision when it last changed; what `WATCH` compares.
     pub(crate) revision: u64,
-    until: Until,
+    deadline: PackedDeadline,
 }
 
 impl Record {
     pub(crate) fn new(value: Value, deadline: Option<Deadline>, revision: u64) -> Self {
-        Self { value, revision, until: deadline.into() }
+        Self { value, revision, deadline: deadline.into() }
     }
 
     /// When it expires, if ever. Invariant: stands in the keyspace's deadlines too.
     pub(crate) const fn deadline(&self) -> Option<Deadline> {
-        self.until.deadline()
+        self.deadline.deadline()
     }
 
     pub(crate) fn set_deadline(&mut self, deadline: Option<Deadline>) {
-        self.until = deadline.into();
+        self.deadline = deadline.into();
     }
 
     /// Whether it has not expired by these clocks.
     pub(crate) fn is_live(&self, clocks: Clocks) -> bool {
         !self.deadline().is_some_and(|deadline| clocks.has_passed(deadline))
-            && !self.value.is_gone(clocks)
+            && !self.value.is_all_expired(clocks)
     }
 }
 
@@ -163,8 +163,8 @@ impl Set {
         if let Self::Integers(integers) = self {
             match parse_integer(member).map(|number| (number, integers.binary_search(&number))) {
                 Some((_, Ok(_))) => return false,
-                Some((number, Err(place))) if integers.len() < INTEGERS_MAX => {
-                    integers.insert(place, number);
+                Some((number, Err(pos))) if integers.len() < INTEGERS_MAX => {
+                    integers.insert(pos, number);
                     return true;
                 }
                 _ => {
@@ -186,36 +186,34 @@ impl Set {
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         match self {
             Self::Integers(integers) => {
-                let place =
+                let pos =
                     parse_integer(member).and_then(|number| integers.binary_search(&number).ok());
-                place.map(|place| integers.remove(place)).is_some()
+                pos.map(|pos| integers.remove(pos)).is_some()
             }
             Self::Members(members) => members.swap_remove(member).is_some(),
         }
     }
 
     /// The member at a place, counted from 0.
-    pub(crate) fn at(&self, place: usize) -> Option<Bytes> {
+    pub(crate) fn at(&self, pos: usize) -> Option<Bytes> {
         match self {
-            Self::Integers(integers) => integers.get(place).map(|number| text(*number)),
-            Self::Members(members) => members.get_index(place).map(|(member, ())| member.clone()),
+            Self::Integers(integers) => integers.get(pos).map(|number| text(*number)),
+            Self::Members(members) => members.get_index(pos).map(|(member, ())| member.clone()),
         }
     }
 
     /// Takes the member at a place out. Without order, the last member takes its place.
-    pub(crate) fn take_at(&mut self, place: usize) -> Option<Bytes> {
+    pub(crate) fn take_at(&mut self, pos: usize) -> Option<Bytes> {
         match self {
-            Self::Integers(integers) if place < integers.len() => {
-                Some(text(integers.remove(place)))
-            }
+            Self::Integers(integers) if pos < integers.len() => Some(text(integers.remove(pos))),
             Self::Integers(_) => None,
-            Self::Members(members) => members.swap_remove_index(place).map(|(member, ())| member),
+            Self::Members(members) => members.swap_remove_index(pos).map(|(member, ())| member),
         }
     }
 
     /// All members in their order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Bytes> {
-        (0..self.len()).filter_map(|place| self.at(place))
+        (0..self.len()).filter_map(|pos| self.at(pos))
     }
 }
 

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use crate::command::scan::Page;
 use crate::command::{Error, Reply, SetCommand};
 use crate::keyspace::What;
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 use crate::keyspace::collections::{sample, walk};
-use crate::keyspace::records::access::{Change, Missing, Reader, Writer};
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 use crate::keyspace::records::value::{Collection, Set};
 
 impl Reader<'_> {
@@ -39,7 +39,7 @@ impl Reader<'_> {
     }
 
     /// The answer to a command with as many elements as the client likes.
-    pub(crate) fn gather_set(&self, command: &SetCommand) -> Option<Result<Gathering, Error>> {
+    pub(crate) fn lazy_set_reply(&self, command: &SetCommand) -> Option<Result<LazyReply, Error>> {
         if let SetCommand::Members { key } = command {
             Some(self.set_members(key))
         } else if let SetCommand::Random { key, count: Some(count) } = command {
@@ -47,7 +47,7 @@ impl Reader<'_> {
         } else if let SetCommand::Scan { key, page } = command {
             Some(self.set_scan(key, page))
         } else if let SetCommand::Algebra(command) = command {
-            self.gather_algebra(command)
+            self.lazy_algebra_reply(command)
         } else {
             None
         }
@@ -57,10 +57,10 @@ impl Reader<'_> {
         Ok(self.collection::<Set>(key)?.is_some_and(|set| set.contains(member)))
     }
 
-    fn set_members(&self, key: &[u8]) -> Result<Gathering, Error> {
+    fn set_members(&self, key: &[u8]) -> Result<LazyReply, Error> {
         let set = self.shared::<Set>(key)?.cloned().unwrap_or_default();
-        let members = (0..set.len()).map(move |place| set.at(place).map(Reply::Bulk));
-        Ok(Gathering::new(Reply::Set, members))
+        let members = (0..set.len()).map(move |pos| set.at(pos).map(Reply::Bulk));
+        Ok(LazyReply::new(Reply::Set, members))
     }
 
     fn set_random(&self, key: &Bytes) -> Result<Reply, Error> {
@@ -68,24 +68,24 @@ impl Reader<'_> {
         Ok(Reply::bulk_or_nil(set.and_then(|set| set.at(self.random().below(set.len())))))
     }
 
-    fn set_sample(&self, key: &Bytes, count: i64) -> Result<Gathering, Error> {
+    fn set_sample(&self, key: &Bytes, count: i64) -> Result<LazyReply, Error> {
         let set = self.shared::<Set>(key)?.cloned().unwrap_or_default();
         let (random, len, wanted) = (self.random(), set.len(), count.unsigned_abs());
-        let member = move |place| set.at(place).map(Reply::Bulk);
+        let member = move |pos| set.at(pos).map(Reply::Bulk);
         Ok(if count < 0 && len > 0 {
-            let members = sample::repeated(random, len, wanted, move |place| [member(place), None]);
-            Gathering::new(Reply::Array, members)
+            let members = sample::repeated(random, len, wanted, move |pos| [member(pos), None]);
+            LazyReply::new(Reply::Array, members)
         } else {
-            Gathering::new(Reply::Array, sample::distinct(random, len, wanted).map(member))
+            LazyReply::new(Reply::Array, sample::distinct(random, len, wanted).map(member))
         })
     }
 
-    fn set_scan(&self, key: &Bytes, page: &Page) -> Result<Gathering, Error> {
+    fn set_scan(&self, key: &Bytes, page: &Page) -> Result<LazyReply, Error> {
         let set = self.shared::<Set>(key)?.cloned().unwrap_or_default();
         let is_one_page = matches!(*set, Set::Integers(_)) || set.len() <= walk::ONE_PAGE_MAX;
         let len = set.len();
-        let member = move |place| set.at(place).map(|member| [member]);
-        Ok(walk::walk(page, len, is_one_page, member))
+        let member = move |pos| set.at(pos).map(|member| [member]);
+        Ok(walk::scan_page(page, len, is_one_page, member))
     }
 }
 
@@ -110,17 +110,18 @@ impl Writer<'_> {
     }
 
     fn set_add(&mut self, key: &Bytes, members: &[Bytes]) -> Result<Reply, Error> {
-        let there = self.reader().collection::<Set>(key)?;
-        if !self.is_plain() {
+        let existing = self.reader().collection::<Set>(key)?;
+        if !self.can_skip_stakes() {
             return self.set_add_bound(key, members);
         }
-        if there.is_some_and(|set| members.iter().all(|member| set.contains(member))) {
+        if existing.is_some_and(|set| members.iter().all(|member| set.contains(member))) {
             return Ok(Reply::Integer(0));
         }
-        let added = self.edit(key, Missing::Create, Some(What::AddMembers), |set: &mut Set| {
-            let added = members.iter().filter(|member| set.insert(member)).count();
-            Ok((added, Change::when(added > 0)))
-        })?;
+        let added =
+            self.edit(key, IfMissing::Create, Some(What::AddMembers), |set: &mut Set| {
+                let added = members.iter().filter(|member| set.insert(member)).count();
+                Ok((added, Change::when(added > 0)))
+            })?;
         Ok(Reply::count(added.unwrap_or(0)))
     }
 
@@ -130,7 +131,7 @@ impl Writer<'_> {
         for member in members {
             let is_new = !self.reader().has_member(key, member)?;
             if is_new {
-                self.edit(key, Missing::Create, None, |set: &mut Set| {
+                self.edit(key, IfMissing::Create, None, |set: &mut Set| {
                     Ok(((), Change::when(set.insert(member))))
                 })?;
             }
@@ -138,18 +139,18 @@ impl Writer<'_> {
             added = added.saturating_add(usize::from(is_new));
         }
         if added > 0 {
-            self.note(key, What::AddMembers);
+            self.notify(key, What::AddMembers);
         }
         Ok(Reply::count(added))
     }
 
     fn set_remove(&mut self, key: &Bytes, members: &[Bytes]) -> Result<Reply, Error> {
-        let there = self.reader().collection::<Set>(key)?;
-        if !there.is_some_and(|set| members.iter().any(|member| set.contains(member))) {
+        let existing = self.reader().collection::<Set>(key)?;
+        if !existing.is_some_and(|set| members.iter().any(|member| set.contains(member))) {
             return Ok(Reply::Integer(0));
         }
         let removed =
-            self.edit(key, Missing::Leave, Some(What::RemoveMembers), |set: &mut Set| {
+            self.edit(key, IfMissing::Skip, Some(What::RemoveMembers), |set: &mut Set| {
                 let removed = members.iter().filter(|member| set.remove(member)).count();
                 Ok((removed, Change::when(removed > 0)))
             })?;
@@ -159,7 +160,7 @@ impl Writer<'_> {
 
     fn set_pop_one(&mut self, key: &Bytes) -> Result<Reply, Error> {
         let mut random = self.random();
-        let popped = self.edit(key, Missing::Leave, Some(What::PopMembers), |set: &mut Set| {
+        let popped = self.edit(key, IfMissing::Skip, Some(What::PopMembers), |set: &mut Set| {
             let member = set.take_at(random.below(set.len()));
             let change = Change::when(member.is_some());
             Ok((member, change))
@@ -179,12 +180,12 @@ impl Writer<'_> {
         }
         if count >= set.len() {
             let all = set.iter().map(Reply::Bulk).collect();
-            self.note(key, What::PopMembers);
+            self.notify(key, What::PopMembers);
             self.delete(key);
             return Ok(Reply::Set(all));
         }
         let mut random = self.random();
-        let popped = self.edit(key, Missing::Leave, Some(What::PopMembers), |set: &mut Set| {
+        let popped = self.edit(key, IfMissing::Skip, Some(What::PopMembers), |set: &mut Set| {
             let take = |_| set.take_at(random.below(set.len()));
             Ok(((0..count).filter_map(take).collect::<Vec<_>>(), Change::Changed))
         })?;
@@ -226,7 +227,7 @@ impl Writer<'_> {
                 return error.into();
             }
             self.put(key, value, None);
-            self.note(key, what);
+            self.notify(key, what);
             self.bind_all(key);
         }
         count

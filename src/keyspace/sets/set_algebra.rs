@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::command::set_algebra::{AlgebraCommand, Combination};
 use crate::command::{Error, Reply};
 use crate::keyspace::What;
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 use crate::keyspace::records::access::{Reader, Writer};
 use crate::keyspace::records::value::Set;
 
@@ -18,15 +18,15 @@ type Sets = Vec<Option<Arc<Set>>>;
 
 impl Reader<'_> {
     pub(crate) fn set_algebra(&self, command: &AlgebraCommand) -> Result<Reply, Error> {
-        let gathering = self.gather_algebra(command);
-        Ok(gathering.expect("a write does not reach the reader")?.reply())
+        let lazy = self.lazy_algebra_reply(command);
+        Ok(lazy.expect("a write does not reach the reader")?.reply())
     }
 
     /// The answer to a command that stores nothing.
-    pub(crate) fn gather_algebra(
+    pub(crate) fn lazy_algebra_reply(
         &self,
         command: &AlgebraCommand,
-    ) -> Option<Result<Gathering, Error>> {
+    ) -> Option<Result<LazyReply, Error>> {
         Some(match command {
             AlgebraCommand::Combine { how: Combination::Intersection, keys } => {
                 self.intersection(keys, Reply::Set, usize::MAX)
@@ -51,20 +51,20 @@ impl Reader<'_> {
         keys: &[Bytes],
         finish: fn(Vec<Reply>) -> Reply,
         limit: usize,
-    ) -> Result<Gathering, Error> {
-        let mut left = limit;
-        let members = looked_at(Combination::Intersection, self.sets(keys)?);
+    ) -> Result<LazyReply, Error> {
+        let mut remaining = limit;
+        let members = candidates(Combination::Intersection, self.sets(keys)?);
         let members = members.map_while(move |member| {
-            let is_enough = left == 0;
-            left = left.saturating_sub(usize::from(member.is_some()));
-            (!is_enough).then(|| member.map(Reply::Bulk))
+            let is_done = remaining == 0;
+            remaining = remaining.saturating_sub(usize::from(member.is_some()));
+            (!is_done).then(|| member.map(Reply::Bulk))
         });
-        Ok(Gathering::new(finish, members).weighing(keys.len()))
+        Ok(LazyReply::new(finish, members).with_weight(keys.len()))
     }
 
-    fn combination(&self, how: Combination, keys: &[Bytes]) -> Result<Gathering, Error> {
-        let mut members = looked_at(how, self.sets(keys)?);
-        let (mut result, mut shown) = (Set::default(), 0..);
+    fn combination(&self, how: Combination, keys: &[Bytes]) -> Result<LazyReply, Error> {
+        let mut members = candidates(how, self.sets(keys)?);
+        let (mut result, mut positions) = (Set::default(), 0..);
         // Only the whole set knows its order.
         let members = std::iter::from_fn(move || match members.next() {
             Some(member) => {
@@ -73,10 +73,10 @@ impl Reader<'_> {
                 }
                 Some(None)
             }
-            None => result.at(shown.next()?).map(|member| Some(Reply::Bulk(member))),
+            None => result.at(positions.next()?).map(|member| Some(Reply::Bulk(member))),
         });
         let weight = if how == Combination::Union { 1 } else { keys.len() };
-        Ok(Gathering::new(Reply::Set, members).weighing(weight))
+        Ok(LazyReply::new(Reply::Set, members).with_weight(weight))
     }
 }
 
@@ -86,7 +86,7 @@ impl Writer<'_> {
             return self.reader().set_algebra(command);
         };
         let mut combined = Set::default();
-        for member in looked_at(*how, self.reader().sets(keys)?).flatten() {
+        for member in candidates(*how, self.reader().sets(keys)?).flatten() {
             combined.insert(&member);
         }
         let what = match how {
@@ -100,7 +100,7 @@ impl Writer<'_> {
 
 /// All members that a combination looks at, as `None` if they do not belong to it. Those of an intersection come in the order of
 /// the smallest set, and those of a union may come again.
-fn looked_at(how: Combination, sets: Sets) -> Box<dyn Iterator<Item = Option<Bytes>> + Send> {
+fn candidates(how: Combination, sets: Sets) -> Box<dyn Iterator<Item = Option<Bytes>> + Send> {
     match how {
         Combination::Union => Box::new(sets.into_iter().flatten().flat_map(members).map(Some)),
         Combination::Intersection => {
@@ -124,5 +124,5 @@ fn looked_at(how: Combination, sets: Sets) -> Box<dyn Iterator<Item = Option<Byt
 }
 
 fn members(set: Arc<Set>) -> impl Iterator<Item = Bytes> + Send {
-    (0..set.len()).map_while(move |place| set.at(place))
+    (0..set.len()).map_while(move |pos| set.at(pos))
 }

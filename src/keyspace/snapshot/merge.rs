@@ -1,13 +1,13 @@
 //! Compares the state of a cluster that has yielded with that of the winner.
 //!
-//! Decides which changes are safe to carry over, and which conflict. `carry.rs` turns them into
+//! Decides which changes are safe to carry over, and which conflict. `carry_over.rs` turns them into
 //! requests. Changes neither state. Invariant: a change that is not known to be safe is a conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-pub(crate) use super::carry::Carry;
+pub(crate) use super::carry_over::Carry;
 use crate::command::settings::Setting;
 use crate::command::users::{DEFAULT, User};
 use crate::keyspace::Keyspace;
@@ -37,14 +37,14 @@ pub(crate) struct Difference {
 }
 
 struct Comparison<'a> {
-    own: &'a Keyspace,
+    ours: &'a Keyspace,
     winner: &'a Keyspace,
     fork: u64,
     /// Changes up to this revision are ignored.
     since: u64,
     /// Only changes after this revision can be safe.
     barred: u64,
-    found: Difference,
+    diff: Difference,
 }
 
 impl Keyspace {
@@ -52,15 +52,15 @@ impl Keyspace {
     /// changed keys that both have.
     pub(crate) fn difference(&self, winner: &Self, scope: Scope) -> Difference {
         let (fork, since) = (scope.fork, scope.fork.max(scope.merged));
-        let (barred, found) = (scope.barred.max(since), Difference::default());
-        let mut comparison = Comparison { own: self, winner, fork, since, barred, found };
+        let (barred, diff) = (scope.barred.max(since), Difference::default());
+        let mut comparison = Comparison { ours: self, winner, fork, since, barred, diff };
         comparison.keys();
         comparison.claims();
         comparison.libraries();
         comparison.users();
         comparison.settings();
         comparison.deletions();
-        comparison.found
+        comparison.diff
     }
 }
 
@@ -70,12 +70,12 @@ fn needs_login(user: &User) -> bool {
 
 impl Comparison<'_> {
     fn add(&mut self, item: Item, is_safe: bool) {
-        let Difference { safe, conflicts } = &mut self.found;
+        let Difference { safe, conflicts } = &mut self.diff;
         if is_safe { safe } else { conflicts }.insert(item);
     }
 
     fn may_have_changed(&self, stamp: Stamp) -> bool {
-        self.since == 0 || stamp.changed.max(self.own.edits.known_from) > self.since
+        self.since == 0 || stamp.changed.max(self.ours.edits.known_from) > self.since
     }
 
     /// Returns whether the winner surely has never seen what happened at `revision`.
@@ -84,22 +84,22 @@ impl Comparison<'_> {
     }
 
     fn keys(&mut self) {
-        let Self { own, winner, .. } = *self;
-        for (database, home) in (0_u8..).zip(&own.databases) {
-            for (key, record) in home.iter() {
-                let revision = record.revision.max(home.swapped);
-                if revision <= self.since || !own.is_live(record) {
+        let Self { ours, winner, .. } = *self;
+        for (database, db) in (0_u8..).zip(&ours.databases) {
+            for (key, record) in db.iter() {
+                let revision = record.revision.max(db.swap_revision);
+                if revision <= self.since || !ours.is_live(record) {
                     continue;
                 }
                 let key = key.bytes();
                 let Some(theirs) = winner.live(database, &key) else {
-                    let is_deleted =
-                        self.barred > 0 && winner.deletions.is_since(database, &key, self.fork);
+                    let is_deleted = self.barred > 0
+                        && winner.deletions.deleted_since(database, &key, self.fork);
                     self.add(Item::Key(database, key), self.is_unseen(revision) && !is_deleted);
                     continue;
                 };
                 if record.value != theirs.value
-                    && payload(&record.value, own.clocks())
+                    && payload(&record.value, ours.clocks())
                         != payload(&theirs.value, winner.clocks())
                 {
                     self.add(Item::Key(database, key), false);
@@ -109,18 +109,18 @@ impl Comparison<'_> {
     }
 
     fn claims(&mut self) {
-        let Self { own, winner, .. } = *self;
-        for (name, claimed) in own.claims.iter().filter(|(_, it)| it.saved.is_some()) {
+        let Self { ours, winner, .. } = *self;
+        for (name, claim) in ours.claims.iter().filter(|(_, it)| it.saved.is_some()) {
             let is_safe = match winner.claims.get(name) {
-                _ if !self.may_have_changed(claimed.stamp) => continue,
-                Some(theirs) if theirs.saved == claimed.saved => continue,
+                _ if !self.may_have_changed(claim.stamp) => continue,
+                Some(theirs) if theirs.saved == claim.saved => continue,
                 // An epoch has one owner, and that has gone on saving on this side.
                 Some(theirs) => {
                     self.fork > 0
-                        && theirs.epoch == claimed.epoch
-                        && self.is_unseen(claimed.stamp.changed)
+                        && theirs.epoch == claim.epoch
+                        && self.is_unseen(claim.stamp.changed)
                 }
-                None => self.is_unseen(claimed.stamp.created),
+                None => self.is_unseen(claim.stamp.created),
             };
             if is_safe || !name.starts_with(MARKER_PREFIX.as_bytes()) {
                 self.add(Item::Claim(name.clone()), is_safe);
@@ -129,10 +129,10 @@ impl Comparison<'_> {
     }
 
     fn libraries(&mut self) {
-        let Self { own, winner, .. } = *self;
-        for library in own.libraries.iter() {
+        let Self { ours, winner, .. } = *self;
+        for library in ours.libraries.iter() {
             let item = Item::Library(library.name.clone());
-            let (stamp, theirs) = (own.edits.stamp(&item), winner.libraries.get(&library.name));
+            let (stamp, theirs) = (ours.edits.stamp(&item), winner.libraries.get(&library.name));
             if self.may_have_changed(stamp) && theirs != Some(library) {
                 self.add(item, theirs.is_none() && self.is_unseen(stamp.created));
             }
@@ -140,9 +140,9 @@ impl Comparison<'_> {
     }
 
     fn users(&mut self) {
-        let Self { own, winner, .. } = *self;
-        let stamp = |name: &Bytes| own.edits.stamp(&Item::User(name.clone()));
-        let mut differing = own.users.all();
+        let Self { ours, winner, .. } = *self;
+        let stamp = |name: &Bytes| ours.edits.stamp(&Item::User(name.clone()));
+        let mut differing = ours.users.all();
         differing.retain(|name, user| {
             winner.users.get(name).is_none_or(|theirs| theirs.describe(None) != user.describe(None))
         });
@@ -153,13 +153,13 @@ impl Comparison<'_> {
             || self.fork > 0 && differing.keys().all(|name| stamp(name).created > self.fork);
         for (name, user) in differing {
             let stamp = stamp(&name);
-            if !own.users.stored.contains_key(&name) || !self.may_have_changed(stamp) {
+            if !ours.users.stored.contains_key(&name) || !self.may_have_changed(stamp) {
                 continue;
             }
             let is_safe = if name == DEFAULT {
                 // Otherwise the ports of the yielding side would open.
-                let closes = self.fork > 0 && needs_login(&user) && !needs_login(default);
-                (is_open || closes) && self.is_unseen(stamp.changed)
+                let adds_login = self.fork > 0 && needs_login(&user) && !needs_login(default);
+                (is_open || adds_login) && self.is_unseen(stamp.changed)
             } else {
                 let is_new = winner.users.get(&name).is_none() && self.is_unseen(stamp.created);
                 is_new && is_trusted && needs_login(&user)
@@ -170,17 +170,17 @@ impl Comparison<'_> {
     }
 
     fn settings(&mut self) {
-        let Self { own, winner, .. } = *self;
-        if let Some((flags, revision)) = own.notify.filter(|(_, revision)| *revision > self.since)
+        let Self { ours, winner, .. } = *self;
+        if let Some((flags, revision)) = ours.notify.filter(|(_, revision)| *revision > self.since)
             && winner.notify.is_none_or(|(theirs, _)| theirs != flags)
         {
             let is_untouched = winner.notify.is_none_or(|(_, theirs)| theirs <= self.fork);
             self.add(Item::NotifyFlags, is_untouched && self.is_unseen(revision));
         }
-        let Some(shared) = own.shared else { return };
+        let Some(shared) = ours.shared else { return };
         for setting in Setting::all() {
             let (item, value) = (Item::Setting(setting), shared.in_effect.get(setting));
-            let stamp = own.edits.stamp(&item);
+            let stamp = ours.edits.stamp(&item);
             let is_by_command = stamp.changed > 0 || value != shared.configured.get(setting);
             let theirs = winner.shared.map(|it| it.in_effect.get(setting));
             if is_by_command && self.may_have_changed(stamp) && theirs != Some(value) {
@@ -191,24 +191,24 @@ impl Comparison<'_> {
     }
 
     fn deletions(&mut self) {
-        let Self { own, winner, since, .. } = *self;
+        let Self { ours, winner, since, .. } = *self;
         if since == 0 {
             return;
         }
         let mut deleted = BTreeMap::new();
-        if self.fork > 0 && own.edits.known_from > since {
+        if self.fork > 0 && ours.edits.known_from > since {
             // A user that only the winner has may have been deleted before the record begins.
             deleted
                 .extend(winner.users.stored.keys().map(|name| (Item::User(name.clone()), false)));
         }
-        for Tombstone { item, stamp, identity } in own.edits.tombstones() {
+        for Tombstone { item, stamp, identity } in ours.edits.tombstones() {
             if (stamp.created..stamp.changed).contains(&since)
                 && let Some(theirs) = winner.identity(item)
             {
                 deleted.insert(item.clone(), theirs == *identity && self.is_unseen(stamp.changed));
             }
         }
-        for (item, is_safe) in deleted.into_iter().filter(|(item, _)| own.identity(item).is_none())
+        for (item, is_safe) in deleted.into_iter().filter(|(item, _)| ours.identity(item).is_none())
         {
             self.add(item, is_safe);
         }

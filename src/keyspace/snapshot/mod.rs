@@ -21,8 +21,8 @@
 //! `LoadedScript`, `Library`, `Messages`, `Epochs`, `Claim` and the users. Format 1 ends with `Served`, and all its
 //! deadlines are of the replicated clock; it is read as level 2.
 
-mod carry;
-pub(super) mod changes;
+mod carry_over;
+pub(super) mod diff;
 pub(crate) mod merge;
 pub(super) mod restore;
 
@@ -32,21 +32,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::bound::stakes::{Stake, StakeHome, Stakes};
-use super::claims::{Claimed, Claims, Epochs};
+use super::bound::stakes::{DatabaseStakes, Stake, Stakes};
+use super::claims::{ClaimRecord, Claims, Epochs};
 use super::collections::text::Text;
 use super::expiry::deadline::Deadline;
 use super::lua::libraries::Libraries;
 use super::lua::store::ScriptStore;
 use super::records::deletions::Deletions;
-use super::records::shards::{Shard, hash_of, hash_on};
+use super::records::shards::{Shard, extend_hash, hash_of};
 use super::records::value::{Record, Set, Value};
 use super::session::Sessions;
 use super::streams::entries::Stream;
 use super::streams::group::{Consumer, Pending};
-use super::waits::unconfirmed::{AllUnconfirmed, PoppedElements, PoppedMember, Unconfirmed};
+use super::waits::unconfirmed::{PoppedElements, PoppedMember, Unconfirmed, UnconfirmedByWait};
 use super::waits::wait::Waits;
-use super::{Keyspace, MessageCount, Owner, Shared, Users};
+use super::{Keyspace, MessageCount, Owner, SharedSettings, Users};
 use crate::codec;
 use crate::command::bridge::BridgeMark;
 use crate::command::function::Library;
@@ -142,7 +142,7 @@ pub(super) enum Item {
     /// What the last step of a bridge to a Redis has left.
     Bridge(BridgeMark),
     /// The shared settings.
-    Shared(Box<Shared>),
+    Shared(Box<SharedSettings>),
     /// A Lua script that `SCRIPT LOAD` has kept, the oldest first.
     LoadedScript(Bytes),
     /// How many messages the log has had, if any.
@@ -150,7 +150,7 @@ pub(super) enum Item {
     /// What makes the next epoch of a claim, once there was one.
     Epochs(Epochs),
     /// A name that has an owner or a saved state.
-    Claim(Bytes, Box<Claimed>),
+    Claim(Bytes, Box<ClaimRecord>),
     /// The flags of keyspace notifications for all nodes.
     Notify { flags: u16, revision: u64 },
     /// A user of the Redis port.
@@ -183,15 +183,15 @@ pub(super) enum Part {
 #[derive(Debug)]
 pub struct Snapshot {
     level: Level,
-    shared: Option<Shared>,
+    shared: Option<SharedSettings>,
     notify: Option<(u16, u64)>,
     pub(super) now: Timestamp,
     pub(super) offset: Option<UnixOffset>,
     revision: u64,
-    pub(super) databases: Vec<(u64, Vec<Arc<Shard>>, StakeHome)>,
+    pub(super) databases: Vec<(u64, Vec<Arc<Shard>>, DatabaseStakes)>,
     deletions: Deletions,
     waits: Waits,
-    unconfirmed: AllUnconfirmed,
+    unconfirmed: UnconfirmedByWait,
     pub(super) scripts: ScriptStore,
     pub(crate) libraries: Libraries,
     messages: MessageCount,
@@ -206,9 +206,9 @@ impl Keyspace {
     /// shard and to each collection copies some of that shard's records or of that collection's elements; values are shared.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        let homes = self.databases.iter().zip(self.bound.homes());
+        let pairs = self.databases.iter().zip(self.bound.databases());
         let databases =
-            homes.map(|(home, stakes)| (home.swapped, home.shards().to_vec(), stakes.clone()));
+            pairs.map(|(db, stakes)| (db.swap_revision, db.shards().to_vec(), stakes.clone()));
         Snapshot {
             level: self.level,
             shared: self.shared,
@@ -243,20 +243,20 @@ impl Snapshot {
                 return (!std::mem::replace(&mut is_ended, true))
                     .then(|| codec::encode(&[end].as_slice()));
             }
-            let (mut held, mut size) = (Vec::new(), 0_usize);
+            let (mut batch, mut size) = (Vec::new(), 0_usize);
             while size < CHUNK_MAX
-                && held.len() < ITEMS_MAX
+                && batch.len() < ITEMS_MAX
                 && let Some(item) = items.next_if(|item| {
-                    held.is_empty() || size.saturating_add(item.size()) <= CHUNK_MAX
+                    batch.is_empty() || size.saturating_add(item.size()) <= CHUNK_MAX
                 })
             {
                 size = size.saturating_add(item.size());
-                held.push(item);
+                batch.push(item);
             }
-            let chunk = codec::encode(&held);
+            let chunk = codec::encode(&batch);
             chunks = chunks.saturating_add(1);
-            count = count.saturating_add(held.len() as u64);
-            digest = hash_on(digest, &chunk);
+            count = count.saturating_add(batch.len() as u64);
+            digest = extend_hash(digest, &chunk);
             Some(chunk)
         })
     }
@@ -269,7 +269,7 @@ impl Snapshot {
     /// A hash of all chunks: equal on nodes that applied the same entries. Cost: that of encoding everything.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        self.chunks().fold(hash_of(b""), |digest, chunk| hash_on(digest, &chunk))
+        self.chunks().fold(hash_of(b""), |digest, chunk| extend_hash(digest, &chunk))
     }
 
     fn items(&self) -> impl Iterator<Item = Item> + Send + use<'_> {
@@ -309,23 +309,23 @@ impl Snapshot {
 
     fn session_items(&self) -> impl Iterator<Item = Item> + Send + use<'_> {
         self.sessions.iter().flat_map(|(id, session)| {
-            let batches = session.kept().flat_map(|(serial, replies)| {
+            let batches = session.cached_replies().flat_map(|(serial, replies)| {
                 let batch = Item::Batch { serial: *serial, count: replies.len() as u64 };
                 std::iter::once(batch).chain(replies.iter().cloned().map(Item::Reply))
             });
-            let begin = Item::Session {
+            let header = Item::Session {
                 id: *id,
                 node: session.node,
                 placement: session.placement.clone(),
                 nonce: session.nonce,
                 last: session.last_serial(),
             };
-            let served = session.kept_served().map(|served| Item::Served {
+            let served = session.cached_served().map(|served| Item::Served {
                 wait: served.wait,
                 after: served.after,
                 reply: served.reply.clone(),
             });
-            std::iter::once(begin).chain(batches).chain(served)
+            std::iter::once(header).chain(batches).chain(served)
         })
     }
 }
@@ -341,12 +341,12 @@ fn stake_items<'a>(
 }
 
 fn unconfirmed_items<'a>(
-    (wait, taken): (&'a WaitId, &'a Unconfirmed),
+    (wait, popped): (&'a WaitId, &'a Unconfirmed),
 ) -> impl Iterator<Item = Item> + Send + use<'a> {
-    let (until, deadline) = kind_and_time(taken.deadline);
-    let Unconfirmed { order, database, ref key, .. } = *taken;
+    let (marker, deadline) = kind_and_time(popped.deadline);
+    let Unconfirmed { order, database, ref key, .. } = *popped;
     let (wait, key) = (*wait, key.clone());
-    let (begin, elements, members) = match &taken.held {
+    let (header, elements, members) = match &popped.held {
         PoppedElements::Elements { end, elements } => {
             let end = *end;
             (
@@ -366,7 +366,7 @@ fn unconfirmed_items<'a>(
         .cloned()
         .map(|PoppedMember { member, score, holders }| Item::HeldMember { member, score, holders });
     let elements = elements.iter().cloned().map(Item::Member);
-    until.into_iter().chain([begin]).chain(elements).chain(members)
+    marker.into_iter().chain([header]).chain(elements).chain(members)
 }
 
 /// A deadline as it stands in a snapshot: what tells its kind, if that is needed, and its time.
@@ -380,11 +380,11 @@ const fn kind_and_time(deadline: Option<Deadline>) -> (Option<Item>, Option<Time
 
 fn record_items<'a>(key: &Text, record: &'a Record) -> impl Iterator<Item = Item> + Send + use<'a> {
     let (key, revision) = (key.bytes(), record.revision);
-    let (until, deadline) = kind_and_time(record.deadline());
+    let (marker, deadline) = kind_and_time(record.deadline());
     let (kind, elements): (Kind, Box<dyn Iterator<Item = Item> + Send>) = match &record.value {
         Value::String(value) => {
-            let whole = Item::String { key, deadline, revision, value: value.bytes() };
-            return until.into_iter().chain([whole]).chain(None.into_iter().flatten());
+            let item = Item::String { key, deadline, revision, value: value.bytes() };
+            return marker.into_iter().chain([item]).chain(None.into_iter().flatten());
         }
         Value::Set(set) => match &**set {
             Set::Integers(numbers) => {
@@ -414,8 +414,8 @@ fn record_items<'a>(key: &Text, record: &'a Record) -> impl Iterator<Item = Item
         }
         Value::Stream(stream) => (Kind::Stream, Box::new(stream_items(stream))),
     };
-    let begin = Item::Collection { key, deadline, revision, kind };
-    until.into_iter().chain([begin]).chain(Some(elements).into_iter().flatten())
+    let header = Item::Collection { key, deadline, revision, kind };
+    marker.into_iter().chain([header]).chain(Some(elements).into_iter().flatten())
 }
 
 fn stream_items(stream: &Stream) -> impl Iterator<Item = Item> + Send {
@@ -426,17 +426,17 @@ fn stream_items(stream: &Stream) -> impl Iterator<Item = Item> + Send {
         bytes: Bytes::copy_from_slice(&block.bytes),
     });
     let groups = stream.groups.iter().flat_map(|(name, group)| {
-        let begin = Item::Group { name: name.clone(), last: group.last, read: group.read };
+        let header = Item::Group { name: name.clone(), last: group.last, read: group.read };
         let consumers = group.consumers().flat_map(|(_, consumer)| {
             let Consumer { ref name, seen, active, .. } = *consumer;
             let ids = consumer.pending(StreamId::MIN);
             let pending = ids.filter_map(|id| group.get(id)).map(|pending| {
-                let Pending { id, given, deliveries, .. } = pending;
-                Item::Pending { id, given, deliveries }
+                let Pending { id, delivered_at, deliveries, .. } = pending;
+                Item::Pending { id, given: delivered_at, deliveries }
             });
             std::iter::once(Item::Consumer { name: name.clone(), seen, active }).chain(pending)
         });
-        std::iter::once(begin).chain(consumers)
+        std::iter::once(header).chain(consumers)
     });
     std::iter::once(Item::History { last, deleted, added }).chain(blocks).chain(groups)
 }
@@ -459,9 +459,9 @@ fn part_items(
 impl Item {
     /// About how many bytes it takes.
     fn size(&self) -> usize {
-        const SMALL: usize = 24;
-        const OWNER: usize = 16;
-        let more = match self {
+        const ITEM_OVERHEAD: usize = 24;
+        const OWNER_SIZE: usize = 16;
+        let payload = match self {
             Self::String { key, value, .. } => key.len().saturating_add(value.len()),
             Self::Collection { key: bytes, .. }
             | Self::Unconfirmed { key: bytes, .. }
@@ -477,18 +477,18 @@ impl Item {
             Self::Field(field, value) | Self::Expiring { field, value, .. } => {
                 field.len().saturating_add(value.len())
             }
-            Self::Claim(name, claimed) => name.len().saturating_add(claimed.saved_bytes()),
+            Self::Claim(name, claim) => name.len().saturating_add(claim.saved_bytes()),
             Self::User(name, user) => name.len().saturating_add(codec::size_of(user)),
             Self::UsersFiles(digests) => size_of_val(&digests[..]),
             Self::Library(library) => library.size(),
             Self::Session { placement, .. } => placement.name.len(),
             Self::Reply(reply) | Self::Served { reply, .. } => reply.size(),
             Self::HeldMember { member, holders, .. } => {
-                member.len().saturating_add(holders.len().saturating_mul(OWNER))
+                member.len().saturating_add(holders.len().saturating_mul(OWNER_SIZE))
             }
             Self::Stake { key, element, stake } => {
                 let element = element.as_ref().map_or(0, Bytes::len);
-                let owners = stake.owners().count().saturating_mul(OWNER);
+                let owners = stake.owners().count().saturating_mul(OWNER_SIZE);
                 key.len().saturating_add(element).saturating_add(owners)
             }
             Self::Start { .. }
@@ -508,6 +508,6 @@ impl Item {
             | Self::Pending { .. }
             | Self::End { .. } => 0,
         };
-        more.saturating_add(SMALL)
+        payload.saturating_add(ITEM_OVERHEAD)
     }
 }

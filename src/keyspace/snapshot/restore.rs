@@ -12,12 +12,12 @@ use crate::codec;
 use crate::command::arguments::parse_integer;
 use crate::command::{Level, Reply};
 use crate::ids::{SessionId, WaitId};
-use crate::keyspace::bound::stakes::{Spot, Stake};
+use crate::keyspace::bound::stakes::{Stake, ValuePath};
 use crate::keyspace::collections::table::Table;
 use crate::keyspace::expiry::deadline::Deadline;
-use crate::keyspace::records::shards::{hash_of, hash_on};
+use crate::keyspace::records::shards::{extend_hash, hash_of};
 use crate::keyspace::records::value::{Hash, List, Record, Set, Value};
-use crate::keyspace::session::{Served, Session};
+use crate::keyspace::session::{ServedWait, Session};
 use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::streams::restore::StreamParts;
 use crate::keyspace::waits::unconfirmed::{PoppedElements, PoppedMember, Unconfirmed};
@@ -74,8 +74,8 @@ pub struct Restore {
     /// The database whose keys come.
     database: Option<u8>,
     /// Whether the deadline of the next key is Unix time.
-    is_until: bool,
-    open: Open,
+    is_unix_deadline: bool,
+    partial: PartialItem,
     chunks: u64,
     items: u64,
     digest: u64,
@@ -92,7 +92,7 @@ enum State {
 
 /// What the next items may belong to.
 #[derive(Debug)]
-enum Open {
+enum PartialItem {
     Nothing,
     Collection {
         key: Bytes,
@@ -112,7 +112,7 @@ enum Open {
     /// What a client has taken, and what is to be put into it: elements of a list, or members of a sorted set.
     Unconfirmed {
         wait: WaitId,
-        taken: Unconfirmed,
+        popped: Unconfirmed,
         elements: Vec<Bytes>,
         members: Vec<PoppedMember>,
     },
@@ -142,8 +142,8 @@ impl Restore {
         Self {
             keyspace: Keyspace::new(limits),
             database: None,
-            is_until: false,
-            open: Open::Nothing,
+            is_unix_deadline: false,
+            partial: PartialItem::Nothing,
             chunks: 0,
             items: 0,
             digest: hash_of(b""),
@@ -166,7 +166,7 @@ impl Restore {
                 let count = items.len() as u64;
                 items
                     .into_iter()
-                    .try_for_each(|item| self.take(item))
+                    .try_for_each(|item| self.apply_item(item))
                     .map_err(|what| Error::Content { number, what })?;
                 self.items = self.items.saturating_add(count);
                 Ok(())
@@ -175,14 +175,14 @@ impl Restore {
             self.state = State::Refused;
         }
         self.chunks = self.chunks.saturating_add(1);
-        self.digest = hash_on(self.digest, chunk);
+        self.digest = extend_hash(self.digest, chunk);
         result
     }
 
     /// Looks at the format before the items behind it, which a later release may have added.
     fn check_level(&self, chunk: &[u8]) -> Result<(), Error> {
         // The number of items, the variant of the first one, and its first field.
-        match codec::decode_start::<(u64, u32, Level)>(chunk) {
+        match codec::decode_prefix::<(u64, u32, Level)>(chunk) {
             Ok(((_, 0, level), _)) if self.state == State::Empty && level > Level::NEWEST => {
                 Err(Error::TooNew { level })
             }
@@ -201,17 +201,17 @@ impl Restore {
         Err(Error::Incomplete { number: self.chunks })
     }
 
-    fn take(&mut self, item: Item) -> Result<(), &'static str> {
+    fn apply_item(&mut self, item: Item) -> Result<(), &'static str> {
         match (self.state, &item) {
             (State::Empty, Item::Start { .. }) | (State::Started, _) => {}
             (State::Empty, _) => return Err("does not begin with a start"),
             (State::Ended, _) => return Err("stands behind the end"),
             (State::Refused, _) => return Err("stands behind a chunk that was refused"),
         }
-        let Some(item) = self.open.add(item)? else {
+        let Some(item) = self.partial.add(item)? else {
             return Ok(());
         };
-        self.close()?;
+        self.finish_partial()?;
         let has_deadline = matches!(
             item,
             Item::String { .. }
@@ -219,10 +219,10 @@ impl Restore {
                 | Item::Unconfirmed { .. }
                 | Item::UnconfirmedSorted { .. }
         );
-        if self.is_until && !has_deadline {
+        if self.is_unix_deadline && !has_deadline {
             return Err(NO_DEADLINE);
         }
-        self.begin(item)
+        self.apply_top_level(item)
     }
 
     fn start(&mut self, format: u16, now: Timestamp, revision: u64) -> Result<(), &'static str> {
@@ -240,7 +240,7 @@ impl Restore {
     }
 
     /// Takes an item that belongs to nothing before it.
-    fn begin(&mut self, item: Item) -> Result<(), &'static str> {
+    fn apply_top_level(&mut self, item: Item) -> Result<(), &'static str> {
         match item {
             Item::Start { format, now, revision } => self.start(format, now, revision)?,
             Item::Database { number, swapped } => self.begin_database(number, swapped)?,
@@ -250,20 +250,21 @@ impl Restore {
             }
             Item::Collection { key, deadline, revision, kind } => {
                 let deadline = self.deadline(deadline)?;
-                self.open = Open::Collection { key, deadline, revision, elements: kind.into() };
+                self.partial =
+                    PartialItem::Collection { key, deadline, revision, elements: kind.into() };
             }
             Item::Stake { key, element, stake } => {
                 let database = self.database.ok_or("holds a stake of no database")?;
-                self.stake(Spot { database, key, element }, stake)?;
+                self.stake(ValuePath { database, key, element }, stake)?;
             }
-            Item::Confirms(wait) => self.confirms(wait)?,
+            Item::Confirms(wait) => self.restore_confirms(wait)?,
             Item::Unconfirmed { wait, order, database, key, end, deadline } => {
                 let held = PoppedElements::Elements { end, elements: Vec::new().into() };
-                self.hold(wait, (order, database, key), deadline, held)?;
+                self.begin_unconfirmed(wait, (order, database, key), deadline, held)?;
             }
             Item::UnconfirmedSorted { wait, order, database, key, deadline } => {
                 let held = PoppedElements::Members(Vec::new().into());
-                self.hold(wait, (order, database, key), deadline, held)?;
+                self.begin_unconfirmed(wait, (order, database, key), deadline, held)?;
             }
             Item::UnixTime { offset } => self.keyspace.offset = Some(offset),
             Item::Shared(shared) => {
@@ -271,7 +272,7 @@ impl Restore {
                 self.keyspace.put_shared(*shared);
             }
             Item::Notify { flags, revision } => self.keyspace.notify = Some((flags, revision)),
-            Item::Until => self.is_until = true,
+            Item::Until => self.is_unix_deadline = true,
             Item::Bridge(mark) => self.keyspace.bridge = Some(mark),
             Item::Script(body) => self.keyspace.scripts.keep(body),
             Item::Messages(count) => self.keyspace.messages = count,
@@ -281,11 +282,11 @@ impl Restore {
             Item::UsersFiles(digests) => self.users().files = digests,
             Item::LoadedScript(body) => self.keyspace.scripts.load(body),
             Item::Library(library) => self.keyspace.libraries.restore(*library)?,
-            Item::Part(part) => self.open = Open::Part { part, bytes: BytesMut::new() },
+            Item::Part(part) => self.partial = PartialItem::Part { part, bytes: BytesMut::new() },
             Item::Session { id, node, placement, nonce, last } => {
                 let mut session = Session::new(node, placement, nonce);
                 session.set_last_serial(last);
-                self.open = Open::Session { id, session, batch: None };
+                self.partial = PartialItem::Session { id, session, batch: None };
             }
             Item::End { chunks, items, digest } => self.end(chunks, items, digest)?,
             Item::Integer(_)
@@ -307,9 +308,9 @@ impl Restore {
         Ok(())
     }
 
-    fn confirms(&mut self, wait: WaitId) -> Result<(), &'static str> {
-        let is_there = self.keyspace.waits.set_confirms(wait);
-        is_there.then_some(()).ok_or("tells of a wait that is not there")
+    fn restore_confirms(&mut self, wait: WaitId) -> Result<(), &'static str> {
+        let exists = self.keyspace.waits.set_confirms(wait);
+        exists.then_some(()).ok_or("tells of a wait that is not there")
     }
 
     fn users(&mut self) -> &mut crate::keyspace::Users {
@@ -317,8 +318,8 @@ impl Restore {
     }
 
     fn begin_database(&mut self, number: u8, swapped: u64) -> Result<(), &'static str> {
-        let home = self.keyspace.databases.get_mut(usize::from(number));
-        home.ok_or("names a database that does not exist")?.swapped = swapped;
+        let db = self.keyspace.databases.get_mut(usize::from(number));
+        db.ok_or("names a database that does not exist")?.swap_revision = swapped;
         self.database = Some(number);
         Ok(())
     }
@@ -334,7 +335,7 @@ impl Restore {
     }
 
     /// Begins what a client has taken.
-    fn hold(
+    fn begin_unconfirmed(
         &mut self,
         wait: WaitId,
         (order, database, key): (u64, u8, Bytes),
@@ -342,18 +343,18 @@ impl Restore {
         held: PoppedElements,
     ) -> Result<(), &'static str> {
         let deadline = self.deadline(deadline)?;
-        let taken = Unconfirmed { order, database, key, deadline, held };
+        let popped = Unconfirmed { order, database, key, deadline, held };
         if self.keyspace.databases.len() <= usize::from(database) {
             return Err("names a database that does not exist");
         }
         let (elements, members) = (Vec::new(), Vec::new());
-        self.open = Open::Unconfirmed { wait, taken, elements, members };
+        self.partial = PartialItem::Unconfirmed { wait, popped, elements, members };
         Ok(())
     }
 
     /// The deadline of a key, of the kind that was told before it.
     fn deadline(&mut self, at: Option<Timestamp>) -> Result<Option<Deadline>, &'static str> {
-        match (std::mem::take(&mut self.is_until), at) {
+        match (std::mem::take(&mut self.is_unix_deadline), at) {
             (true, None) => Err(NO_DEADLINE),
             (true, at) => Ok(at.map(Deadline::Unix)),
             (false, at) => Ok(at.map(Deadline::Steady)),
@@ -369,7 +370,7 @@ impl Restore {
         if self.keyspace.claims.sessions().any(|session| !sessions.contains_key(&session)) {
             return Err("holds a claim of a session that is not open");
         }
-        let holders = unconfirmed.values().flat_map(|taken| taken.held.holders());
+        let holders = unconfirmed.values().flat_map(|popped| popped.held.holders());
         let mut all = unconfirmed.keys().map(|wait| wait.session).chain(holders);
         if all.any(|session| !sessions.contains_key(&session)) {
             return Err("holds elements for a session that is not open");
@@ -378,22 +379,22 @@ impl Restore {
     }
 
     /// Puts what was open into the keyspace.
-    fn close(&mut self) -> Result<(), &'static str> {
-        match std::mem::replace(&mut self.open, Open::Nothing) {
-            Open::Nothing => Ok(()),
-            Open::Collection { key, deadline, revision, elements } => {
+    fn finish_partial(&mut self) -> Result<(), &'static str> {
+        match std::mem::replace(&mut self.partial, PartialItem::Nothing) {
+            PartialItem::Nothing => Ok(()),
+            PartialItem::Collection { key, deadline, revision, elements } => {
                 let value = elements.into_value().ok_or("holds an empty collection")?;
                 self.insert(&key, Record::new(value, deadline, revision))
             }
-            Open::Part { part, bytes } => {
+            PartialItem::Part { part, bytes } => {
                 match part {
                     Part::Deletions => self.keyspace.deletions = decode(&bytes)?,
                     Part::Waits => self.keyspace.waits = decode(&bytes)?,
                 }
                 Ok(())
             }
-            Open::Unconfirmed { wait, taken, elements, members } => {
-                let held = match taken.held {
+            PartialItem::Unconfirmed { wait, popped, elements, members } => {
+                let held = match popped.held {
                     PoppedElements::Elements { end, .. } => {
                         PoppedElements::Elements { end, elements: elements.into() }
                     }
@@ -402,11 +403,11 @@ impl Restore {
                 if held.len() == 0 {
                     return Err("holds no element for a client");
                 }
-                let taken = Unconfirmed { held, ..taken };
-                let twin = self.keyspace.unconfirmed.insert(wait, taken);
-                if twin.is_some() { Err("holds elements for a client twice") } else { Ok(()) }
+                let popped = Unconfirmed { held, ..popped };
+                let old = self.keyspace.unconfirmed.insert(wait, popped);
+                if old.is_some() { Err("holds elements for a client twice") } else { Ok(()) }
             }
-            Open::Session { id, session, batch } => {
+            PartialItem::Session { id, session, batch } => {
                 if batch.is_some() {
                     return Err("holds a batch without all its replies");
                 }
@@ -414,27 +415,27 @@ impl Restore {
                 if sessions.values().any(|other| other.node == session.node) {
                     return Err("holds two sessions of a node");
                 }
-                let twin = sessions.insert(id, session);
-                if twin.is_some() { Err("holds a session twice") } else { Ok(()) }
+                let old = sessions.insert(id, session);
+                if old.is_some() { Err("holds a session twice") } else { Ok(()) }
             }
         }
     }
 
     /// Binds a value that is there, in a way in which it can be bound.
-    fn stake(&mut self, spot: Spot, stake: Stake) -> Result<(), &'static str> {
-        let home = self.keyspace.databases.get(usize::from(spot.database));
-        let record = home.and_then(|home| home.get(&spot.key));
-        let (Some(record), None) = (record, self.keyspace.bound.get(&spot)) else {
+    fn stake(&mut self, path: ValuePath, stake: Stake) -> Result<(), &'static str> {
+        let db = self.keyspace.databases.get(usize::from(path.database));
+        let record = db.and_then(|db| db.get(&path.key));
+        let (Some(record), None) = (record, self.keyspace.bound.get(&path)) else {
             return Err("binds what is not there, or twice");
         };
-        let text = match (&record.value, &spot.element) {
+        let text = match (&record.value, &path.element) {
             (Value::String(text), None) => Some(&text[..]),
             (Value::Hash(hash), Some(field)) => hash.get(field).map(|text| &text[..]),
             _ => None,
         };
-        let fits = match (&stake, text) {
+        let is_valid = match (&stake, text) {
             (Stake::Owned(_), text) => {
-                let consumer = match (&record.value, &spot.element) {
+                let consumer = match (&record.value, &path.element) {
                     (Value::Stream(stream), Some(consumer)) => stream.has_consumer(consumer),
                     _ => false,
                 };
@@ -444,7 +445,7 @@ impl Restore {
                 !amounts.is_empty() && parse_integer(text).is_some()
             }
             (Stake::Held(holders), None) => {
-                let is_member = match (&record.value, &spot.element) {
+                let is_member = match (&record.value, &path.element) {
                     (Value::Set(set), Some(member)) => set.contains(member),
                     (Value::Sorted(set), Some(member)) => set.score(member).is_some(),
                     _ => false,
@@ -453,18 +454,18 @@ impl Restore {
             }
             (Stake::Shares { .. }, None) | (Stake::Held(_), Some(_)) => false,
         };
-        if !fits {
+        if !is_valid {
             return Err("binds a value as it cannot be bound");
         }
-        self.keyspace.bound.put(spot, stake);
+        self.keyspace.bound.put(path, stake);
         Ok(())
     }
 
     fn insert(&mut self, key: &[u8], record: Record) -> Result<(), &'static str> {
         let number = self.database.ok_or("holds a key of no database")?;
-        let home = self.keyspace.databases.get_mut(usize::from(number));
-        let home = home.ok_or("names a database that does not exist")?;
-        if home.insert(key, record).is_some() { Err("holds a key twice") } else { Ok(()) }
+        let db = self.keyspace.databases.get_mut(usize::from(number));
+        let db = db.ok_or("names a database that does not exist")?;
+        if db.insert(key, record).is_some() { Err("holds a key twice") } else { Ok(()) }
     }
 }
 
@@ -472,21 +473,21 @@ fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, &'static st
     codec::decode(bytes).map_err(|_| "holds a part that cannot be decoded")
 }
 
-impl Open {
+impl PartialItem {
     /// Adds an item that belongs to what is open; gives back one that does not.
     fn add(&mut self, item: Item) -> Result<Option<Item>, &'static str> {
         match (self, item) {
             (Self::Collection { elements, .. }, item) => elements.add(item),
-            (Self::Unconfirmed { taken, elements, .. }, Item::Member(element))
-                if matches!(taken.held, PoppedElements::Elements { .. }) =>
+            (Self::Unconfirmed { popped, elements, .. }, Item::Member(element))
+                if matches!(popped.held, PoppedElements::Elements { .. }) =>
             {
                 elements.push(element);
                 Ok(None)
             }
             (
-                Self::Unconfirmed { taken, members, .. },
+                Self::Unconfirmed { popped, members, .. },
                 Item::HeldMember { member, score, holders },
-            ) if matches!(taken.held, PoppedElements::Members(_)) && !score.is_nan() => {
+            ) if matches!(popped.held, PoppedElements::Members(_)) && !score.is_nan() => {
                 members.push(PoppedMember { member, score, holders });
                 Ok(None)
             }
@@ -502,17 +503,17 @@ impl Open {
                     return Err("holds a batch without all its replies");
                 }
                 *batch = Some(ReplyBatch { serial, count, replies: Vec::new() });
-                complete(session, batch);
+                finish_batch(session, batch);
                 Ok(None)
             }
             (Self::Session { session, batch: None, .. }, Item::Served { wait, after, reply }) => {
-                session.keep_served(Served { wait, after, reply });
+                session.cache_served(ServedWait { wait, after, reply });
                 Ok(None)
             }
             (Self::Session { session, batch, .. }, Item::Reply(reply)) => {
                 let open = batch.as_mut().ok_or("holds a reply of no batch")?;
                 open.replies.push(reply);
-                complete(session, batch);
+                finish_batch(session, batch);
                 Ok(None)
             }
             (_, item) => Ok(Some(item)),
@@ -521,9 +522,9 @@ impl Open {
 }
 
 /// Gives a batch to its session once it has all its replies.
-fn complete(session: &mut Session, batch: &mut Option<ReplyBatch>) {
-    if let Some(whole) = batch.take_if(|batch| batch.replies.len() as u64 >= batch.count) {
-        session.put_back(whole.serial, Arc::from(whole.replies));
+fn finish_batch(session: &mut Session, batch: &mut Option<ReplyBatch>) {
+    if let Some(full) = batch.take_if(|batch| batch.replies.len() as u64 >= batch.count) {
+        session.restore_replies(full.serial, Arc::from(full.replies));
     }
 }
 

@@ -7,21 +7,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::geo_search::{self, Area, Found};
+use super::geo_search::{self, Area, GeoMatch};
 use super::members::SortedSet;
 use crate::command::geo::{Center, Details, GeoCommand, Search};
 use crate::command::geohash::Point;
 use crate::command::{Error, Reply};
 use crate::keyspace::What;
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 use crate::keyspace::records::access::{Reader, Writer};
 
 /// How many plain elements take as long as measuring one member.
-const MEASURE_EFFORT: usize = 8;
+const DISTANCE_EFFORT: usize = 8;
 
 impl Reader<'_> {
     /// The answer to a command that does not write.
-    pub(super) fn gather_geo(&self, command: &GeoCommand) -> Option<Result<Gathering, Error>> {
+    pub(super) fn lazy_geo_reply(&self, command: &GeoCommand) -> Option<Result<LazyReply, Error>> {
         match command {
             GeoCommand::Positions { key, members, as_geohash } => {
                 Some(self.geo_positions(key, members, *as_geohash))
@@ -30,16 +30,16 @@ impl Reader<'_> {
                 Some(self.collection::<SortedSet>(key).map(|set| {
                     let [from, to] = members.each_ref().map(|member| point_of(set?, member));
                     let meters = from.zip(to).map(|(from, to)| geo_search::distance(from, to));
-                    let reply = meters.map(|meters| show_distance(meters / unit.meters()));
+                    let reply = meters.map(|meters| distance_reply(meters / unit.meters()));
                     let finish = |mut replies: Vec<Reply>| replies.pop().unwrap_or(Reply::Nil);
-                    Gathering::new(finish, std::iter::once(reply))
+                    LazyReply::new(finish, std::iter::once(reply))
                 }))
             }
             GeoCommand::Search { search, details } => {
                 let details = *details;
                 Some(self.geo_search(search).map(|steps| {
-                    let replies = steps.map(move |found| Some(show(found?, details)));
-                    Gathering::new(Reply::Array, replies).weighing(MEASURE_EFFORT)
+                    let replies = steps.map(move |hit| Some(match_reply(hit?, details)));
+                    LazyReply::new(Reply::Array, replies).with_weight(DISTANCE_EFFORT)
                 }))
             }
             GeoCommand::Store { .. } => None,
@@ -51,14 +51,14 @@ impl Reader<'_> {
         key: &Bytes,
         members: &[Bytes],
         as_geohash: bool,
-    ) -> Result<Gathering, Error> {
+    ) -> Result<LazyReply, Error> {
         let set = self.collection::<SortedSet>(key)?;
         let points: Vec<_> = members.iter().map(|member| point_of(set?, member)).collect();
         let replies = points.into_iter().map(move |point| match as_geohash {
             true => Reply::bulk_or_nil(point.map(|point| point.geohash().into())),
-            false => point.map_or(Reply::NilArray, show_point),
+            false => point.map_or(Reply::NilArray, point_reply),
         });
-        Ok(Gathering::new(Reply::Array, replies.map(Some)))
+        Ok(LazyReply::new(Reply::Array, replies.map(Some)))
     }
 
     /// The sorted set of a search and where in it to look, if the key is there.
@@ -76,7 +76,7 @@ impl Reader<'_> {
     fn geo_search(
         &self,
         search: &Search,
-    ) -> Result<Box<dyn Iterator<Item = Option<Found>> + Send>, Error> {
+    ) -> Result<Box<dyn Iterator<Item = Option<GeoMatch>> + Send>, Error> {
         Ok(match self.geo_area(search)? {
             Some((set, area)) => Box::new(geo_search::run(set, area, search)),
             None => Box::new(std::iter::empty()),
@@ -88,10 +88,10 @@ impl Reader<'_> {
             GeoCommand::Positions { members, .. } => members.len(),
             GeoCommand::Distance { .. } => 1,
             GeoCommand::Search { search, .. } | GeoCommand::Store { search, .. } => {
-                let found = self.geo_area(search).ok().flatten();
-                let cells = found.map(|(set, area)| area.candidates(&set)).unwrap_or_default();
+                let target = self.geo_area(search).ok().flatten();
+                let cells = target.map(|(set, area)| area.candidates(&set)).unwrap_or_default();
                 let candidates: usize = cells.iter().map(ExactSizeIterator::len).sum();
-                candidates.saturating_add(1).saturating_mul(MEASURE_EFFORT)
+                candidates.saturating_add(1).saturating_mul(DISTANCE_EFFORT)
             }
         }
     }
@@ -100,11 +100,11 @@ impl Reader<'_> {
 impl Writer<'_> {
     pub(super) fn geo(&mut self, command: &GeoCommand) -> Result<Reply, Error> {
         let GeoCommand::Store { search, destination, as_distance, is_radius } = command else {
-            let gathering = self.reader().gather_geo(command);
-            return Ok(gathering.expect("these are gathered, unless they write")?.reply());
+            let lazy = self.reader().lazy_geo_reply(command);
+            return Ok(lazy.expect("these are gathered, unless they write")?.reply());
         };
         let mut set = SortedSet::default();
-        for Found { member, score, distance } in self.reader().geo_search(search)?.flatten() {
+        for GeoMatch { member, score, distance } in self.reader().geo_search(search)?.flatten() {
             set.insert(&member, if *as_distance { distance } else { score });
         }
         let what = if *is_radius { What::StoreRadius } else { What::StoreArea };
@@ -113,29 +113,29 @@ impl Writer<'_> {
 }
 
 fn point_of(set: &SortedSet, member: &[u8]) -> Option<Point> {
-    set.score(member).map(Point::of_score)
+    set.score(member).map(Point::from_score)
 }
 
-fn show_point(point: Point) -> Reply {
+fn point_reply(point: Point) -> Reply {
     Reply::Array(vec![Reply::Coordinate(point.longitude), Reply::Coordinate(point.latitude)])
 }
 
 /// Four decimals. Redis scales the number before it rounds it.
-fn show_distance(distance: f64) -> Reply {
+fn distance_reply(distance: f64) -> Reply {
     let mut digits = format!("{:05.0}", (distance * 10_000.0).round_ties_even());
     digits.insert(digits.len() - 4, '.');
     Reply::Bulk(digits.into())
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "a score inside a cell has at most 54 bits")]
-fn show(found: Found, details: Details) -> Reply {
-    let Found { member, score, distance } = found;
+fn match_reply(hit: GeoMatch, details: Details) -> Reply {
+    let GeoMatch { member, score, distance } = hit;
     if details == Details::default() {
         return Reply::Bulk(member);
     }
     let mut parts = vec![Reply::Bulk(member)];
-    parts.extend(details.distance.then(|| show_distance(distance)));
+    parts.extend(details.distance.then(|| distance_reply(distance)));
     parts.extend(details.score.then_some(Reply::Integer(score as i64)));
-    parts.extend(details.position.then(|| show_point(Point::of_score(score))));
+    parts.extend(details.position.then(|| point_reply(Point::from_score(score))));
     Reply::Array(parts)
 }

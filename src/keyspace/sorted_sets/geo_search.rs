@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::members::{SortedSet, Walk};
+use super::members::{RankIter, SortedSet};
 use super::trigonometry::{asin, cos, sin};
 use crate::command::geo::{Search, Shape};
 use crate::command::geohash::{Cell, DEPTH_MAX, Point};
@@ -87,15 +87,15 @@ impl Area {
 
     /// The depth of a grid whose cells are about as large as it.
     fn depth(self) -> u32 {
-        let reach = match self.shape {
+        let extent = match self.shape {
             Shape::Circle(radius) => radius,
             Shape::Box(width, height) => {
                 ((width / 2.0) * (width / 2.0) + (height / 2.0) * (height / 2.0)).sqrt()
             }
         };
-        let (mut reach, mut doublings) = (reach * self.unit, 0_u32);
-        while reach < HALF_EQUATOR && doublings < 2 * DEPTH_MAX {
-            (reach, doublings) = (reach * 2.0, doublings + 1);
+        let (mut extent, mut doublings) = (extent * self.unit, 0_u32);
+        while extent < HALF_EQUATOR && doublings < 2 * DEPTH_MAX {
+            (extent, doublings) = (extent * 2.0, doublings + 1);
         }
         // Cells are narrower near the poles.
         let latitude = self.center.latitude.abs();
@@ -106,13 +106,14 @@ impl Area {
     /// The cells that cover it, each once.
     fn cells(self) -> Vec<Cell> {
         let ((low, high), mut depth) = (self.corners(), self.depth());
-        let beside = |east, north| Cell::around(self.center, depth).moved(east, north).corners();
+        let beside =
+            |east, north| Cell::containing(self.center, depth).offset_by(east, north).corners();
         let is_too_small = beside(0, 1).1.latitude < high.latitude
             || beside(0, -1).0.latitude > low.latitude
             || beside(1, 0).1.longitude < high.longitude
             || beside(-1, 0).0.longitude > low.longitude;
         depth -= u32::from(is_too_small && depth > 1);
-        let middle = Cell::around(self.center, depth);
+        let middle = Cell::containing(self.center, depth);
         let (start, end) = middle.corners();
         let mut cells = Vec::new();
         for (east, north) in NEIGHBOURS {
@@ -120,7 +121,7 @@ impl Area {
                 || (north > 0 && end.latitude > high.latitude)
                 || (east < 0 && start.longitude < low.longitude)
                 || (east > 0 && end.longitude > high.longitude);
-            let cell = middle.moved(east, north);
+            let cell = middle.offset_by(east, north);
             if (depth == 1 || !is_beyond) && !cells.contains(&cell) {
                 cells.push(cell);
             }
@@ -138,7 +139,7 @@ impl Area {
 }
 
 /// A member inside the area.
-pub(super) struct Found {
+pub(super) struct GeoMatch {
     pub(super) member: Bytes,
     pub(super) score: f64,
     /// In the unit of the search.
@@ -150,26 +151,28 @@ pub(super) fn run(
     set: Arc<SortedSet>,
     area: Area,
     search: &Search,
-) -> impl Iterator<Item = Option<Found>> + Send + use<> {
+) -> impl Iterator<Item = Option<GeoMatch>> + Send + use<> {
     let Search { is_descending, count, is_any, .. } = *search;
-    let most = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
+    let limit = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
     let cells = area.candidates(&set).into_iter();
-    let mut candidates = cells.flat_map(move |ranks| Walk::new(Arc::clone(&set), ranks, false));
+    let mut candidates = cells.flat_map(move |ranks| RankIter::new(Arc::clone(&set), ranks, false));
     // By distance, and then in the order in which they were found.
-    let (mut best, mut count) = (BTreeMap::<(u64, usize), Found>::new(), 0_usize);
+    let (mut best, mut count) = (BTreeMap::<(u64, usize), GeoMatch>::new(), 0_usize);
     std::iter::from_fn(move || {
-        let next = if is_any && count >= most { None } else { candidates.next() };
+        let next = if is_any && count >= limit { None } else { candidates.next() };
         let Some((member, score)) = next else {
-            return best.pop_first().map(|(_, found)| Some(found));
+            return best.pop_first().map(|(_, hit)| Some(hit));
         };
-        let Some(meters) = area.distance_inside(Point::of_score(score)) else { return Some(None) };
-        let found = Found { member, score, distance: meters / area.unit };
+        let Some(meters) = area.distance_inside(Point::from_score(score)) else {
+            return Some(None);
+        };
+        let hit = GeoMatch { member, score, distance: meters / area.unit };
         count += 1;
-        let Some(is_descending) = is_descending else { return Some(Some(found)) };
+        let Some(is_descending) = is_descending else { return Some(Some(hit)) };
         // Doubles that are not negative have the order of their bits.
         let order = if is_descending { !meters.to_bits() } else { meters.to_bits() };
-        best.insert((order, count), found);
-        if best.len() > most {
+        best.insert((order, count), hit);
+        if best.len() > limit {
             best.pop_last();
         }
         Some(None)

@@ -11,22 +11,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::sorted_set::{Query, Span};
-use crate::keyspace::collections::rank_tree::Ranks;
+use crate::keyspace::collections::rank_tree::RankTree;
 use crate::keyspace::collections::table::Table;
-use crate::keyspace::cost::footprint::{ELEMENT, parts};
+use crate::keyspace::cost::footprint::{ELEMENT_COST, cost_of};
 
 /// Distinct members, each with a score.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SortedSet {
     members: Table<f64, Box<[u8]>>,
-    order: Ranks<Ranked>,
+    order: RankTree<RankEntry>,
 }
 
 /// A member in the order: its score, and its place in the table.
 #[derive(Clone, Copy, Debug)]
-struct Ranked {
+struct RankEntry {
     score: f64,
-    place: usize,
+    pos: usize,
 }
 
 /// Equal if the same members came in the same order and have the same scores.
@@ -43,7 +43,7 @@ impl SortedSet {
     }
 
     pub(crate) fn footprint(&self) -> u64 {
-        parts(self.len(), ELEMENT, self.members.key_bytes())
+        cost_of(self.len(), ELEMENT_COST, self.members.key_bytes())
     }
 
     pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
@@ -51,8 +51,8 @@ impl SortedSet {
     }
 
     /// The member that came at a place, counted from 0.
-    pub(crate) fn at(&self, place: usize) -> Option<(&[u8], f64)> {
-        self.members.get_index(place).map(|(member, score)| (&**member, *score))
+    pub(crate) fn at(&self, pos: usize) -> Option<(&[u8], f64)> {
+        self.members.get_index(pos).map(|(member, score)| (&**member, *score))
     }
 
     /// All members in the order in which they came.
@@ -62,8 +62,8 @@ impl SortedSet {
 
     /// The member at a rank, counted from the lowest score.
     pub(crate) fn at_rank(&self, rank: usize) -> Option<(&[u8], f64)> {
-        let (leaf, place) = self.order.leaf(rank)?;
-        self.at(leaf.get(place)?.place)
+        let (leaf, pos) = self.order.leaf(rank)?;
+        self.at(leaf.get(pos)?.pos)
     }
 
     /// How many members stand before one.
@@ -74,23 +74,23 @@ impl SortedSet {
 
     /// How many members stand before a score and a name.
     fn rank_of(&self, score: f64, member: &[u8]) -> usize {
-        self.order.count_before(|ranked| match ranked.score.partial_cmp(&score) {
+        self.order.count_before(|entry| match entry.score.partial_cmp(&score) {
             Some(Ordering::Less) => true,
             Some(Ordering::Greater) => false,
-            Some(Ordering::Equal) | None => self.name(ranked) < member,
+            Some(Ordering::Equal) | None => self.name(entry) < member,
         })
     }
 
-    fn name(&self, ranked: &Ranked) -> &[u8] {
-        self.at(ranked.place).map_or(&[], |(member, _)| member)
+    fn name(&self, entry: &RankEntry) -> &[u8] {
+        self.at(entry.pos).map_or(&[], |(member, _)| member)
     }
 
     /// Gives a member a score, and gives back the one that it had. A score that is NaN leaves all as it is; -0 is 0, as in a small
     /// sorted set of Redis.
     pub(crate) fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
         let score = score + 0.0;
-        let place = self.members.place_of(member);
-        let old = place.and_then(|place| self.at(place)).map(|(_, score)| score);
+        let pos = self.members.position_of(member);
+        let old = pos.and_then(|pos| self.at(pos)).map(|(_, score)| score);
         if score.is_nan() || old == Some(score) {
             return old;
         }
@@ -98,10 +98,10 @@ impl SortedSet {
             self.order.remove(self.rank_of(old, member));
         }
         let rank = self.rank_of(score, member);
-        let place = place.unwrap_or_else(|| self.members.len());
-        self.order.insert(rank, Ranked { score, place });
-        match self.members.value_mut(place) {
-            Some(there) => *there = score,
+        let pos = pos.unwrap_or_else(|| self.members.len());
+        self.order.insert(rank, RankEntry { score, pos });
+        match self.members.value_mut(pos) {
+            Some(slot) => *slot = score,
             None => drop(self.members.insert(member.into(), score)),
         }
         old
@@ -115,15 +115,15 @@ impl SortedSet {
 
     /// Removes the member at a rank and gives it.
     pub(crate) fn remove_rank(&mut self, rank: usize) -> Option<(Bytes, f64)> {
-        let Ranked { place, .. } = self.order.remove(rank)?;
+        let RankEntry { pos, .. } = self.order.remove(rank)?;
         let last = self.members.len().saturating_sub(1);
-        if place != last
+        if pos != last
             && let Some((member, score)) = self.at(last)
         {
             let rank = self.rank_of(score, member);
-            self.order.replace(rank, Ranked { score, place });
+            self.order.replace(rank, RankEntry { score, pos });
         }
-        let (member, score) = self.members.swap_remove_index(place)?;
+        let (member, score) = self.members.swap_remove_index(pos)?;
         Some((Bytes::from(member), score))
     }
 
@@ -133,15 +133,14 @@ impl SortedSet {
             Span::Ranks(first, last) => return ranks_between(*first, *last, self.len()),
             Span::Scores(first, last) => {
                 let before = |bound: &Bound<f64>, is_end: bool| {
-                    self.order.count_before(|ranked| comes_before(&ranked.score, bound, is_end))
+                    self.order.count_before(|entry| comes_before(&entry.score, bound, is_end))
                 };
                 (before(first, false), before(last, true))
             }
             Span::Members(first, last) => {
                 let before = |bound: &Bound<Bytes>, is_end: bool| {
                     let bound = bound.as_ref().map(|name| &name[..]);
-                    self.order
-                        .count_before(|ranked| comes_before(&self.name(ranked), &bound, is_end))
+                    self.order.count_before(|entry| comes_before(&self.name(entry), &bound, is_end))
                 };
                 (before(first, false), before(last, true))
             }
@@ -150,20 +149,20 @@ impl SortedSet {
     }
 
     /// The ranks that a query asks for.
-    pub(crate) fn asked(&self, query: &Query) -> Range<usize> {
+    pub(crate) fn query_ranks(&self, query: &Query) -> Range<usize> {
         let len = self.len();
         let Range { start, end } = self.ranks(&query.span);
         // Ranks count from the end at which the query begins, and are limited by nothing else.
         if let (Span::Ranks(..), true) = (&query.span, query.is_reversed) {
             return len - end..len - start;
         }
-        let most = |number: u64| usize::try_from(number).unwrap_or(usize::MAX).min(end - start);
-        let passed = most(query.offset);
-        let count = query.limit.map_or(usize::MAX, most).min(end - start - passed);
+        let clamp = |number: u64| usize::try_from(number).unwrap_or(usize::MAX).min(end - start);
+        let skip = clamp(query.offset);
+        let count = query.limit.map_or(usize::MAX, clamp).min(end - start - skip);
         if query.is_reversed {
-            end - passed - count..end - passed
+            end - skip - count..end - skip
         } else {
-            start + passed..start + passed + count
+            start + skip..start + skip + count
         }
     }
 }
@@ -181,65 +180,65 @@ fn comes_before<T: PartialOrd>(item: &T, bound: &Bound<T>, is_end: bool) -> bool
 
 /// The ranks from one to another, both included, which count from -1 at the other end.
 fn ranks_between(first: i64, last: i64, len: usize) -> Range<usize> {
-    let place = |rank: i64| {
+    let resolve = |rank: i64| {
         let from_end = usize::try_from(rank.unsigned_abs()).unwrap_or(usize::MAX);
         if rank < 0 { len.checked_sub(from_end) } else { Some(from_end.min(len)) }
     };
-    let start = place(first).unwrap_or(0);
-    let end = place(last).map_or(0, |last| last.saturating_add(1).min(len));
+    let start = resolve(first).unwrap_or(0);
+    let end = resolve(last).map_or(0, |last| last.saturating_add(1).min(len));
     if start < end { start..end } else { 0..0 }
 }
 
 /// Members with their scores, rank by rank, of the sorted set as it is when the walk begins.
 #[derive(Debug)]
-pub(crate) struct Walk {
+pub(crate) struct RankIter {
     set: Arc<SortedSet>,
     ranks: Range<usize>,
     is_reversed: bool,
     /// Some of the next ones, the first of them last.
-    next: Vec<Ranked>,
+    buffer: Vec<RankEntry>,
 }
 
 /// How many members a walk looks up at once.
-const AHEAD: usize = 64;
+const PREFETCH_LEN: usize = 64;
 
-impl Walk {
+impl RankIter {
     pub(crate) const fn new(set: Arc<SortedSet>, ranks: Range<usize>, is_reversed: bool) -> Self {
-        Self { set, ranks, is_reversed, next: Vec::new() }
+        Self { set, ranks, is_reversed, buffer: Vec::new() }
     }
 
-    fn look_ahead(&mut self) -> Option<()> {
-        let Self { set, ranks, is_reversed, next } = self;
-        let most = ranks.len().min(AHEAD);
+    fn refill(&mut self) -> Option<()> {
+        let Self { set, ranks, is_reversed, buffer } = self;
+        let max = ranks.len().min(PREFETCH_LEN);
         let rank = if *is_reversed { ranks.end.checked_sub(1)? } else { ranks.start };
-        let (leaf, place) = set.order.leaf(rank).filter(|_| most > 0)?;
+        let (leaf, pos) = set.order.leaf(rank).filter(|_| max > 0)?;
         if *is_reversed {
-            let found = leaf.get((place + 1).saturating_sub(most)..=place)?;
-            next.extend(found);
-            ranks.end -= found.len();
+            let entries = leaf.get((pos + 1).saturating_sub(max)..=pos)?;
+            buffer.extend(entries);
+            ranks.end -= entries.len();
         } else {
-            let found = leaf.get(place..leaf.len().min(place + most))?;
-            next.extend(found.iter().rev());
-            ranks.start += found.len();
+            let entries = leaf.get(pos..leaf.len().min(pos + max))?;
+            buffer.extend(entries.iter().rev());
+            ranks.start += entries.len();
         }
         Some(())
     }
 }
 
-impl Iterator for Walk {
+impl Iterator for RankIter {
     type Item = (Bytes, f64);
 
     fn next(&mut self) -> Option<(Bytes, f64)> {
-        if self.next.is_empty() {
-            self.look_ahead()?;
+        if self.buffer.is_empty() {
+            self.refill()?;
         }
-        let ranked = self.next.pop()?;
-        Some((Bytes::copy_from_slice(self.set.name(&ranked)), ranked.score))
+        let entry = self.buffer.pop()?;
+        Some((Bytes::copy_from_slice(self.set.name(&entry)), entry.score))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        let left = self.ranks.len().saturating_add(self.next.len());
-        (left, Some(left))
+        let len = self.ranks.len().saturating_add(self.buffer.len());
+        (len, Some(len))
     }
 }
 
@@ -299,14 +298,14 @@ mod tests {
     fn check(set: &SortedSet, model: &Model) {
         let (all, shared) = (in_order(model), Arc::new(set.clone()));
         assert_eq!(set.len(), all.len());
-        assert!(Walk::new(shared.clone(), 0..set.len(), false).eq(all.iter().cloned()));
-        assert!(Walk::new(shared, 0..set.len(), true).eq(all.iter().rev().cloned()));
+        assert!(RankIter::new(shared.clone(), 0..set.len(), false).eq(all.iter().cloned()));
+        assert!(RankIter::new(shared, 0..set.len(), true).eq(all.iter().rev().cloned()));
         for (rank, (member, score)) in all.iter().enumerate().step_by(37) {
             assert_eq!((set.rank(member), set.score(member)), (Some(rank), Some(*score)));
         }
         for score in [-5.0, -1.0, 0.0, 2.5, 3.0] {
-            let below = all.iter().filter(|(_, there)| *there < score).count();
-            let up_to = all.iter().filter(|(_, there)| *there <= score).count();
+            let below = all.iter().filter(|(_, other)| *other < score).count();
+            let up_to = all.iter().filter(|(_, other)| *other <= score).count();
             let from = |first, last| set.ranks(&Span::Scores(first, last));
             assert_eq!(from(Bound::Included(score), Bound::Included(score)), below..up_to);
             assert_eq!(from(Bound::Unbounded, Bound::Excluded(score)), 0..below);
@@ -318,7 +317,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn a_sorted_set_is_as_its_members_sorted_and_what_shares_it_stays(steps in steps()) {
+        fn matches_the_model_and_leaves_clones_unchanged(steps in steps()) {
             let (mut set, mut model) = (SortedSet::default(), Model::new());
             let mut shared = Vec::new();
             for step in steps {
@@ -355,7 +354,7 @@ mod tests {
         }
 
         #[test]
-        fn a_query_gives_what_a_filter_of_all_gives(
+        fn query_matches_a_linear_filter(
             scores in prop::collection::vec(0..9_i32, 0..40),
             (low, high, offset) in (-1..10_i32, -1..10_i32, 0..12_u64),
             limit in prop::option::of(0..12_u64), is_reversed: bool, is_open: bool,
@@ -367,7 +366,7 @@ mod tests {
             let set = Arc::new(set);
             let bound = |end| if is_open { Bound::Excluded(end) } else { Bound::Included(end) };
             let span = Span::Scores(bound(f64::from(low)), bound(f64::from(high)));
-            let mut all: Vec<_> = Walk::new(set.clone(), 0..set.len(), false).collect();
+            let mut all: Vec<_> = RankIter::new(set.clone(), 0..set.len(), false).collect();
             all.retain(|(_, score)| {
                 let (low, high) = (f64::from(low), f64::from(high));
                 if is_open { low < *score && *score < high } else { low <= *score && *score <= high }
@@ -375,11 +374,11 @@ mod tests {
             if is_reversed {
                 all.reverse();
             }
-            let (passed, most) = (offset, limit.unwrap_or(u64::MAX));
-            let most = usize::try_from(most).unwrap_or(usize::MAX);
-            let wanted = all.into_iter().skip(usize::try_from(passed).unwrap()).take(most);
-            let ranks = set.asked(&Query { span, is_reversed, offset, limit });
-            prop_assert!(Walk::new(set, ranks, is_reversed).eq(wanted));
+            let (skip, max) = (offset, limit.unwrap_or(u64::MAX));
+            let max = usize::try_from(max).unwrap_or(usize::MAX);
+            let expected = all.into_iter().skip(usize::try_from(skip).unwrap()).take(max);
+            let ranks = set.query_ranks(&Query { span, is_reversed, offset, limit });
+            prop_assert!(RankIter::new(set, ranks, is_reversed).eq(expected));
         }
     }
 

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::members::{SortedSet, Walk};
-use super::sorted_set::show;
+use super::members::{RankIter, SortedSet};
+use super::sorted_set::members_reply;
 use crate::command::set_algebra::Combination;
 use crate::command::sorted_algebra::{Aggregate, Combined, SortedAlgebraCommand};
 use crate::command::{Error, Reply};
 use crate::keyspace::What;
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 use crate::keyspace::records::access::{Reader, Writer};
 use crate::keyspace::records::value::{Set, Value};
 
@@ -29,7 +29,7 @@ enum Members {
 }
 
 /// A member that was looked at, with its score, if it belongs to the result.
-type Found = Option<(Bytes, f64)>;
+type Candidate = Option<(Bytes, f64)>;
 
 impl Source {
     fn len(&self) -> usize {
@@ -40,12 +40,12 @@ impl Source {
     }
 
     /// The member at a place, with its weighted score.
-    fn at(&self, place: usize) -> Found {
+    fn at(&self, pos: usize) -> Candidate {
         let (member, score) = match &self.set {
             Members::Sorted(set) => {
-                set.at(place).map(|(member, score)| (Bytes::copy_from_slice(member), score))?
+                set.at(pos).map(|(member, score)| (Bytes::copy_from_slice(member), score))?
             }
-            Members::Plain(set) => (set.at(place)?, 1.0),
+            Members::Plain(set) => (set.at(pos)?, 1.0),
         };
         Some((member, self.weigh(score)))
     }
@@ -59,23 +59,23 @@ impl Source {
     }
 
     fn weigh(&self, score: f64) -> f64 {
-        number(score * self.weight)
+        nan_to_zero(score * self.weight)
     }
 
     fn members(self) -> impl Iterator<Item = (Bytes, f64)> + Send {
-        (0..self.len()).map_while(move |place| self.at(place))
+        (0..self.len()).map_while(move |pos| self.at(pos))
     }
 }
 
 /// What is no number counts as 0, as in Redis: infinity times 0, and infinity less infinity.
-const fn number(score: f64) -> f64 {
+const fn nan_to_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
 impl Aggregate {
-    fn of(self, one: f64, other: f64) -> f64 {
+    fn combine(self, one: f64, other: f64) -> f64 {
         match self {
-            Self::Sum => number(one + other),
+            Self::Sum => nan_to_zero(one + other),
             Self::Lowest => one.min(other),
             Self::Highest => one.max(other),
         }
@@ -84,15 +84,17 @@ impl Aggregate {
 
 impl Reader<'_> {
     /// The answer to a command that stores nothing.
-    pub(crate) fn gather_sorted_algebra(
+    pub(crate) fn lazy_sorted_algebra_reply(
         &self,
         command: &SortedAlgebraCommand,
-    ) -> Option<Result<Gathering, Error>> {
+    ) -> Option<Result<LazyReply, Error>> {
         match command {
             SortedAlgebraCommand::Combine { combined, with_scores } => Some(
                 self.sorted_combination(combined)
-                    .map(|members| show(in_order(members, combined.aggregate), *with_scores))
-                    .map(|gathering| gathering.weighing(combined.keys.len())),
+                    .map(|members| {
+                        members_reply(sort_by_score(members, combined.aggregate), *with_scores)
+                    })
+                    .map(|lazy| lazy.with_weight(combined.keys.len())),
             ),
             SortedAlgebraCommand::CountIntersection { keys, limit } => {
                 Some(self.count_sorted_intersection(keys, *limit))
@@ -105,24 +107,24 @@ impl Reader<'_> {
         &self,
         keys: &[Bytes],
         limit: Option<u64>,
-    ) -> Result<Gathering, Error> {
+    ) -> Result<LazyReply, Error> {
         let (how, aggregate) = (Combination::Intersection, Aggregate::Sum);
         let combined = Combined { how, keys: keys.to_vec(), weights: Vec::new(), aggregate };
-        let mut left = limit.unwrap_or(u64::MAX);
-        let members = self.sorted_combination(&combined)?.map_while(move |found| {
-            let is_enough = left == 0;
-            left = left.saturating_sub(u64::from(found.is_some()));
-            (!is_enough).then(|| found.map(|(member, _)| Reply::Bulk(member)))
+        let mut remaining = limit.unwrap_or(u64::MAX);
+        let members = self.sorted_combination(&combined)?.map_while(move |item| {
+            let is_done = remaining == 0;
+            remaining = remaining.saturating_sub(u64::from(item.is_some()));
+            (!is_done).then(|| item.map(|(member, _)| Reply::Bulk(member)))
         });
         let count = |members: Vec<Reply>| Reply::count(members.len());
-        Ok(Gathering::new(count, members).weighing(keys.len()))
+        Ok(LazyReply::new(count, members).with_weight(keys.len()))
     }
 
     /// All members that a combination looks at. Those of a union may come again, each time with the score in one set.
     fn sorted_combination(
         &self,
         combined: &Combined,
-    ) -> Result<Box<dyn Iterator<Item = Found> + Send>, Error> {
+    ) -> Result<Box<dyn Iterator<Item = Candidate> + Send>, Error> {
         let Combined { how, keys, weights, aggregate } = combined;
         let weights = weights.iter().copied().chain(std::iter::repeat(1.0));
         let sources = keys.iter().zip(weights).map(|(key, weight)| {
@@ -153,7 +155,7 @@ impl Reader<'_> {
                 Box::new(smallest.map(move |(member, score)| {
                     let mut scores = sources.as_slice().iter().map(|source| source.score(&member));
                     let score =
-                        scores.try_fold(score, |sum, score| Some(aggregate.of(sum, score?)));
+                        scores.try_fold(score, |sum, score| Some(aggregate.combine(sum, score?)));
                     score.map(|score| (member, score))
                 }))
             }
@@ -162,8 +164,8 @@ impl Reader<'_> {
                 let first = sources.next().flatten().into_iter().flat_map(Source::members);
                 let others: Vec<_> = sources.flatten().collect();
                 Box::new(first.map(move |(member, score)| {
-                    let is_alone = others.iter().all(|source| source.score(&member).is_none());
-                    is_alone.then_some((member, score))
+                    let is_unique = others.iter().all(|source| source.score(&member).is_none());
+                    is_unique.then_some((member, score))
                 }))
             }
         })
@@ -171,30 +173,30 @@ impl Reader<'_> {
 }
 
 /// Gathers members and then gives them in their order, which only the whole result knows.
-fn in_order(
-    mut members: Box<dyn Iterator<Item = Found> + Send>,
+fn sort_by_score(
+    mut members: Box<dyn Iterator<Item = Candidate> + Send>,
     aggregate: Aggregate,
-) -> impl Iterator<Item = Found> + Send {
+) -> impl Iterator<Item = Candidate> + Send {
     let (mut result, mut walk) = (SortedSet::default(), None);
     std::iter::from_fn(move || {
         if let Some(walk) = &mut walk {
             return Iterator::next(walk).map(Some);
         }
         match members.next() {
-            Some(found) => add(&mut result, found, aggregate),
+            Some(item) => add(&mut result, item, aggregate),
             None => {
                 let all = 0..result.len();
-                walk = Some(Walk::new(Arc::new(std::mem::take(&mut result)), all, false));
+                walk = Some(RankIter::new(Arc::new(std::mem::take(&mut result)), all, false));
             }
         }
         Some(None)
     })
 }
 
-fn add(result: &mut SortedSet, found: Found, aggregate: Aggregate) {
-    if let Some((member, score)) = found {
+fn add(result: &mut SortedSet, item: Candidate, aggregate: Aggregate) {
+    if let Some((member, score)) = item {
         let old = result.score(&member);
-        result.insert(&member, old.map_or(score, |old| aggregate.of(old, score)));
+        result.insert(&member, old.map_or(score, |old| aggregate.combine(old, score)));
     }
 }
 
@@ -204,12 +206,12 @@ impl Writer<'_> {
         command: &SortedAlgebraCommand,
     ) -> Result<Reply, Error> {
         let SortedAlgebraCommand::Store { destination, combined } = command else {
-            let gathering = self.reader().gather_sorted_algebra(command);
-            return Ok(gathering.expect("only a store is not gathered")?.reply());
+            let lazy = self.reader().lazy_sorted_algebra_reply(command);
+            return Ok(lazy.expect("only a store is not gathered")?.reply());
         };
         let mut result = SortedSet::default();
-        for found in self.reader().sorted_combination(combined)? {
-            add(&mut result, found, combined.aggregate);
+        for item in self.reader().sorted_combination(combined)? {
+            add(&mut result, item, combined.aggregate);
         }
         let what = match combined.how {
             Combination::Intersection => What::StoreSortedIntersection,

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::members::{SortedSet, Walk};
+use super::members::{RankIter, SortedSet};
 use crate::codec::double;
 use crate::command::scan::Page;
 use crate::command::sorted_set::{Condition, Query, Side, Span};
 use crate::command::{Error, Reply, SortedSetCommand};
 use crate::keyspace::What;
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 use crate::keyspace::collections::{sample, walk};
-use crate::keyspace::records::access::{Change, Missing, Reader, Writer};
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 use crate::keyspace::records::value::Collection;
 
 impl Reader<'_> {
@@ -50,8 +50,8 @@ impl Reader<'_> {
             | SortedSetCommand::Scan { .. }
             | SortedSetCommand::Geo(_)
             | SortedSetCommand::Algebra(_) => {
-                let gathering = self.gather_sorted_set(command);
-                Ok(gathering.expect("these are gathered, unless they write")?.reply())
+                let lazy = self.lazy_sorted_set_reply(command);
+                Ok(lazy.expect("these are gathered, unless they write")?.reply())
             }
             SortedSetCommand::Add { .. }
             | SortedSetCommand::Increment { .. }
@@ -66,20 +66,23 @@ impl Reader<'_> {
     }
 
     /// The answer to a command with as many elements as the client likes.
-    pub(crate) fn gather_sorted_set(
+    pub(crate) fn lazy_sorted_set_reply(
         &self,
         command: &SortedSetCommand,
-    ) -> Option<Result<Gathering, Error>> {
+    ) -> Option<Result<LazyReply, Error>> {
         if let SortedSetCommand::Range { key, query, with_scores } = command {
-            Some(self.sorted_range(key, query).map(|walk| show(walk.map(Some), *with_scores)))
+            Some(
+                self.sorted_range(key, query)
+                    .map(|walk| members_reply(walk.map(Some), *with_scores)),
+            )
         } else if let SortedSetCommand::Random { key, count: Some(count), with_scores } = command {
             Some(self.sorted_sample(key, *count, *with_scores))
         } else if let SortedSetCommand::Scan { key, page } = command {
             Some(self.sorted_scan(key, page))
         } else if let SortedSetCommand::Algebra(command) = command {
-            self.gather_sorted_algebra(command)
+            self.lazy_sorted_algebra_reply(command)
         } else if let SortedSetCommand::Geo(command) = command {
-            self.gather_geo(command)
+            self.lazy_geo_reply(command)
         } else {
             None
         }
@@ -93,12 +96,12 @@ impl Reader<'_> {
         with_score: bool,
     ) -> Result<Reply, Error> {
         let set = self.collection::<SortedSet>(key)?;
-        let found = set.and_then(|set| {
+        let item = set.and_then(|set| {
             let rank = set.rank(member)?;
             let rank = if is_reversed { set.len() - 1 - rank } else { rank };
             Some((Reply::count(rank), Reply::Double(set.score(member)?)))
         });
-        Ok(match (found, with_score) {
+        Ok(match (item, with_score) {
             (Some((rank, score)), true) => Reply::Array(vec![rank, score]),
             (Some((rank, _)), false) => rank,
             (None, true) => Reply::NilArray,
@@ -106,10 +109,10 @@ impl Reader<'_> {
         })
     }
 
-    fn sorted_range(&self, key: &Bytes, query: &Query) -> Result<Walk, Error> {
+    fn sorted_range(&self, key: &Bytes, query: &Query) -> Result<RankIter, Error> {
         let set = self.shared::<SortedSet>(key)?.cloned().unwrap_or_default();
-        let ranks = set.asked(query);
-        Ok(Walk::new(set, ranks, query.is_reversed))
+        let ranks = set.query_ranks(query);
+        Ok(RankIter::new(set, ranks, query.is_reversed))
     }
 
     fn sorted_sample(
@@ -117,30 +120,30 @@ impl Reader<'_> {
         key: &Bytes,
         count: i64,
         with_scores: bool,
-    ) -> Result<Gathering, Error> {
+    ) -> Result<LazyReply, Error> {
         let shape = if with_scores { Reply::Pairs } else { Reply::Array };
         let set = self.shared::<SortedSet>(key)?.cloned().unwrap_or_default();
         let (random, len, wanted) = (self.random(), set.len(), count.unsigned_abs());
-        let show = move |place| {
-            let (member, score) = set.at(place).unzip();
+        let to_reply = move |pos| {
+            let (member, score) = set.at(pos).unzip();
             let score = score.filter(|_| with_scores).map(Reply::Double);
             [member.map(|member| Reply::Bulk(Bytes::copy_from_slice(member))), score]
         };
         Ok(if count < 0 && len > 0 {
-            Gathering::new(shape, sample::repeated(random, len, wanted, show))
+            LazyReply::new(shape, sample::repeated(random, len, wanted, to_reply))
         } else {
-            Gathering::new(shape, sample::distinct(random, len, wanted).flat_map(show))
+            LazyReply::new(shape, sample::distinct(random, len, wanted).flat_map(to_reply))
         })
     }
 
-    fn sorted_scan(&self, key: &Bytes, page: &Page) -> Result<Gathering, Error> {
+    fn sorted_scan(&self, key: &Bytes, page: &Page) -> Result<LazyReply, Error> {
         let set = self.shared::<SortedSet>(key)?.cloned().unwrap_or_default();
         let len = set.len();
-        let pair = move |place| {
-            let (member, score) = set.at(place)?;
+        let pair = move |pos| {
+            let (member, score) = set.at(pos)?;
             Some([Bytes::copy_from_slice(member), Bytes::from(double::text(score))])
         };
-        Ok(walk::walk(page, len, len <= walk::ONE_PAGE_MAX, pair))
+        Ok(walk::scan_page(page, len, len <= walk::ONE_PAGE_MAX, pair))
     }
 }
 
@@ -149,30 +152,30 @@ fn score_or_nil(score: Option<f64>) -> Reply {
 }
 
 /// An answer of members, or of members with their scores. What is `None` was looked at and does not belong to it.
-pub(crate) fn show(
+pub(crate) fn members_reply(
     members: impl Iterator<Item = Option<(Bytes, f64)>> + Send + 'static,
     with_scores: bool,
-) -> Gathering {
+) -> LazyReply {
     if with_scores {
-        let pairs = members.flat_map(|found| match found {
+        let pairs = members.flat_map(|item| match item {
             Some((member, score)) => [Some(Reply::Bulk(member)), Some(Reply::Double(score))],
             None => [None, None],
         });
-        return Gathering::new(Reply::Pairs, pairs);
+        return LazyReply::new(Reply::Pairs, pairs);
     }
-    let members = members.map(|found| found.map(|(member, _)| Reply::Bulk(member)));
-    Gathering::new(Reply::Array, members)
+    let members = members.map(|item| item.map(|(member, _)| Reply::Bulk(member)));
+    LazyReply::new(Reply::Array, members)
 }
 
 impl Condition {
     /// Tells whether a member whose score was `old`, if it is there, may get this one.
     fn allows(self, old: Option<f64>, score: f64) -> bool {
-        let is_right = |old: f64| match self.is_greater {
+        let passes = |old: f64| match self.is_greater {
             Some(true) => score > old || score.is_nan(),
             Some(false) => score < old || score.is_nan(),
             None => true,
         };
-        self.is_there.is_none_or(|there| there == old.is_some()) && old.is_none_or(is_right)
+        self.is_there.is_none_or(|exists| exists == old.is_some()) && old.is_none_or(passes)
     }
 }
 
@@ -189,8 +192,8 @@ impl Writer<'_> {
             SortedSetCommand::Remove { key, members } => self.sorted_remove(key, members),
             SortedSetCommand::RemoveSpan { key, span } => self.sorted_remove_span(key, span),
             SortedSetCommand::Pop { key, side, count } => {
-                let taken = self.sorted_pop(key, *side, count.unwrap_or(1))?;
-                let words = taken.into_iter().flat_map(|(member, score)| pair(member, score));
+                let popped = self.sorted_pop(key, *side, count.unwrap_or(1))?;
+                let words = popped.into_iter().flat_map(|(member, score)| pair(member, score));
                 let shape = if count.is_some() { Reply::Pairs } else { Reply::Array };
                 Ok(shape(words.collect()))
             }
@@ -224,21 +227,21 @@ impl Writer<'_> {
         members: &[(f64, Bytes)],
         condition: Condition,
     ) -> Result<(usize, usize), Error> {
-        let there = self.reader().collection::<SortedSet>(key)?;
+        let existing = self.reader().collection::<SortedSet>(key)?;
         if members.iter().any(|(score, _)| score.is_nan()) {
             return Err(not_a_number());
         }
-        let old = |member: &Bytes| there.and_then(|set| set.score(member));
+        let old = |member: &Bytes| existing.and_then(|set| set.score(member));
         let allowed =
             members.iter().filter(|(score, member)| condition.allows(old(member), *score));
         let mut written = Vec::new();
-        if !self.is_plain() {
+        if !self.can_skip_stakes() {
             let is_new = |(_, member): &(f64, Bytes)| (member.clone(), old(member).is_none());
             written.extend(allowed.clone().map(is_new));
         }
         let (mut added, mut changed) = (0, 0);
         if allowed.clone().any(|(score, member)| old(member) != Some(*score)) {
-            self.edit(key, Missing::Create, Some(What::AddScored), |set: &mut SortedSet| {
+            self.edit(key, IfMissing::Create, Some(What::AddScored), |set: &mut SortedSet| {
                 for (score, member) in members {
                     if condition == Condition::default()
                         || condition.allows(set.score(member), *score)
@@ -265,8 +268,8 @@ impl Writer<'_> {
         increment: f64,
         condition: Condition,
     ) -> Result<Reply, Error> {
-        let there = self.reader().collection::<SortedSet>(key)?;
-        let old = there.and_then(|set| set.score(member));
+        let existing = self.reader().collection::<SortedSet>(key)?;
+        let old = existing.and_then(|set| set.score(member));
         let sum = old.map_or(increment, |old| old + increment);
         if !condition.allows(old, sum) {
             return Ok(Reply::Nil);
@@ -276,7 +279,7 @@ impl Writer<'_> {
         }
         if old != Some(sum) {
             let what = Some(What::IncrementScore);
-            self.edit(key, Missing::Create, what, |set: &mut SortedSet| {
+            self.edit(key, IfMissing::Create, what, |set: &mut SortedSet| {
                 set.insert(member, sum);
                 Ok(((), Change::Changed))
             })?;
@@ -286,12 +289,12 @@ impl Writer<'_> {
     }
 
     fn sorted_remove(&mut self, key: &Bytes, members: &[Bytes]) -> Result<Reply, Error> {
-        let there = self.reader().collection::<SortedSet>(key)?;
-        if !there.is_some_and(|set| members.iter().any(|member| set.score(member).is_some())) {
+        let existing = self.reader().collection::<SortedSet>(key)?;
+        if !existing.is_some_and(|set| members.iter().any(|member| set.score(member).is_some())) {
             return Ok(Reply::Integer(0));
         }
         let what = Some(What::RemoveScored);
-        let removed = self.edit(key, Missing::Leave, what, |set: &mut SortedSet| {
+        let removed = self.edit(key, IfMissing::Skip, what, |set: &mut SortedSet| {
             let removed = members.iter().filter(|member| set.remove(member).is_some()).count();
             Ok((removed, Change::Changed))
         })?;
@@ -322,18 +325,18 @@ impl Writer<'_> {
             return Ok(Vec::new());
         };
         if ranks.len() == set.len() {
-            let all = Walk::new(Arc::clone(set), ranks, false).collect();
-            self.note(key, what);
+            let all = RankIter::new(Arc::clone(set), ranks, false).collect();
+            self.notify(key, what);
             self.delete(key);
             return Ok(all);
         }
-        let taken = self.edit(key, Missing::Leave, Some(what), |set: &mut SortedSet| {
+        let popped = self.edit(key, IfMissing::Skip, Some(what), |set: &mut SortedSet| {
             let first = ranks.start;
             Ok((ranks.filter_map(|_| set.remove_rank(first)).collect::<Vec<_>>(), Change::Changed))
         })?;
-        let taken = taken.unwrap_or_default();
-        taken.iter().for_each(|(member, _)| self.unbind(key, member));
-        Ok(taken)
+        let popped = popped.unwrap_or_default();
+        popped.iter().for_each(|(member, _)| self.unbind(key, member));
+        Ok(popped)
     }
 
     /// Takes the members with the lowest or the highest scores out, that one first.
@@ -348,9 +351,9 @@ impl Writer<'_> {
         match side {
             Side::Lowest => self.sorted_take(key, 0..count, What::PopLowest),
             Side::Highest => {
-                let mut taken = self.sorted_take(key, len - count..len, What::PopHighest)?;
-                taken.reverse();
-                Ok(taken)
+                let mut popped = self.sorted_take(key, len - count..len, What::PopHighest)?;
+                popped.reverse();
+                Ok(popped)
             }
         }
     }
@@ -364,8 +367,8 @@ impl Writer<'_> {
     ) -> Result<Option<Reply>, Error> {
         for key in keys {
             if self.reader().collection::<SortedSet>(key)?.is_some() {
-                let taken = self.sorted_pop(key, side, count.unwrap_or(1))?;
-                let pairs = taken.into_iter().map(|(member, score)| pair(member, score));
+                let popped = self.sorted_pop(key, side, count.unwrap_or(1))?;
+                let pairs = popped.into_iter().map(|(member, score)| pair(member, score));
                 let key = Reply::Bulk(key.clone());
                 return Ok(Some(Reply::Array(match count {
                     Some(_) => {
@@ -392,7 +395,7 @@ impl Writer<'_> {
                 return error.into();
             }
             self.put(key, value, None);
-            self.note(key, what);
+            self.notify(key, what);
             self.bind_all(key);
         }
         count

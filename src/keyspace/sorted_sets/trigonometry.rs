@@ -10,11 +10,11 @@ use std::f64::consts::FRAC_PI_2;
 /// A number as the sum of a double and a much smaller one. Source: T. J. Dekker, "A floating-point technique for extending the
 /// available precision", 1971.
 #[derive(Clone, Copy)]
-struct Wide(f64, f64);
+struct WideFloat(f64, f64);
 
-const QUARTER_TURN: Wide = Wide(FRAC_PI_2, 6.123_233_995_736_766e-17);
+const QUARTER_TURN: WideFloat = WideFloat(FRAC_PI_2, 6.123_233_995_736_766e-17);
 
-impl Wide {
+impl WideFloat {
     const fn of(number: f64) -> Self {
         Self(number, 0.0)
     }
@@ -22,8 +22,8 @@ impl Wide {
     /// The exact sum.
     const fn sum(a: f64, b: f64) -> Self {
         let high = a + b;
-        let taken = high - a;
-        Self(high, (a - (high - taken)) + (b - taken))
+        let b_rounded = high - a;
+        Self(high, (a - (high - b_rounded)) + (b - b_rounded))
     }
 
     /// The exact product. Each factor is split into two halves whose products need no rounding.
@@ -53,13 +53,13 @@ impl Wide {
 }
 
 /// 1/n! for each n up to 21, with the sign that it has in the series of the sine or the cosine.
-const TERMS: [Wide; 22] = {
-    let (mut terms, mut n, mut factorial) = ([Wide::of(1.0); 22], 1, 1.0);
+const TAYLOR_TERMS: [WideFloat; 22] = {
+    let (mut terms, mut n, mut factorial) = ([WideFloat::of(1.0); 22], 1, 1.0);
     while n < terms.len() {
         factorial *= n as f64;
         let high = 1.0 / factorial;
-        let Wide(one, rest) = Wide::product(high, factorial);
-        let term = Wide(high, (1.0 - one - rest) / factorial);
+        let WideFloat(one, rest) = WideFloat::product(high, factorial);
+        let term = WideFloat(high, (1.0 - one - rest) / factorial);
         terms[n] = if n % 4 < 2 { term } else { term.negated() };
         n += 1;
     }
@@ -67,12 +67,12 @@ const TERMS: [Wide; 22] = {
 };
 
 /// The Taylor series of the sine or the cosine, for an angle of at most an eighth of a turn.
-fn series(angle: Wide, is_sine: bool) -> Wide {
+fn series(angle: WideFloat, is_sine: bool) -> WideFloat {
     let (square, first) = (angle.times(angle), usize::from(is_sine));
-    let term = |place: usize| TERMS[first + 2 * place];
+    let term = |k: usize| TAYLOR_TERMS[first + 2 * k];
     // The later terms are so small that a double is enough.
-    let tail = (4..11).rev().fold(0.0, |sum, place| sum * square.0 + term(place).0);
-    let sum = (0..4).rev().fold(Wide::of(tail), |sum, place| sum.times(square).plus(term(place)));
+    let tail = (4..11).rev().fold(0.0, |sum, k| sum * square.0 + term(k).0);
+    let sum = (0..4).rev().fold(WideFloat::of(tail), |sum, k| sum.times(square).plus(term(k)));
     if is_sine { sum.times(angle) } else { sum }
 }
 
@@ -80,7 +80,7 @@ fn series(angle: Wide, is_sine: bool) -> Wide {
 #[expect(clippy::cast_possible_truncation, reason = "it is a small whole number")]
 fn shifted_sine(angle: f64, shift: i64) -> f64 {
     let quarters = (angle / FRAC_PI_2).round();
-    let rest = Wide::of(angle).plus(QUARTER_TURN.times(Wide::of(-quarters)));
+    let rest = WideFloat::of(angle).plus(QUARTER_TURN.times(WideFloat::of(-quarters)));
     let quadrant = (quarters as i64).wrapping_add(shift) & 3;
     let value = series(rest, quadrant & 1 == 0).0;
     if quadrant < 2 { value } else { -value }
@@ -100,22 +100,22 @@ pub(super) fn asin(sine: f64) -> f64 {
         return FRAC_PI_2;
     }
     if sine <= 0.5 {
-        return small_asin(Wide::of(sine)).0;
+        return small_asin(WideFloat::of(sine)).0;
     }
     // asin(x) = π/2 - 2 asin(√((1 - x) / 2))
     let square = (1.0 - sine) / 2.0;
     let root = square.sqrt();
-    let missing = Wide::of(square).plus(Wide::product(root, -root)).0 / (2.0 * root);
-    QUARTER_TURN.plus(small_asin(Wide(root, missing)).times(Wide::of(-2.0))).0
+    let residual = WideFloat::of(square).plus(WideFloat::product(root, -root)).0 / (2.0 * root);
+    QUARTER_TURN.plus(small_asin(WideFloat(root, residual)).times(WideFloat::of(-2.0))).0
 }
 
 /// Newton's method, for a sine of at most one half. Each step doubles the digits.
-fn small_asin(sine: Wide) -> Wide {
+fn small_asin(sine: WideFloat) -> WideFloat {
     let square = sine.0 * sine.0;
-    let (mut angle, slope) = (Wide::of(sine.0 * (1.0 + square / 6.0)), (1.0 - square).sqrt());
+    let (mut angle, slope) = (WideFloat::of(sine.0 * (1.0 + square / 6.0)), (1.0 - square).sqrt());
     for _ in 0..4 {
         let step = sine.plus(series(angle, true).negated()).0 / slope;
-        angle = angle.plus(Wide::of(step));
+        angle = angle.plus(WideFloat::of(step));
         if step.abs() <= 1e-11 * angle.0 {
             break;
         }
@@ -131,13 +131,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn results_are_those_of_the_c_library_but_for_the_last_bit(
+        fn results_are_within_one_ulp_of_libm(
             angle in -3.2..3.2_f64, sine in 0.0..=1.0_f64, scale in prop_oneof![Just(1.0), Just(1e-5)],
         ) {
             let (angle, sine) = (angle * scale, sine * scale);
             let pairs = [(sin(angle), angle.sin()), (cos(angle), angle.cos()), (asin(sine), sine.asin())];
-            for (own, theirs) in pairs {
-                prop_assert!(own.to_bits().abs_diff(theirs.to_bits()) <= 1, "{} {}", own, theirs);
+            for (ours, theirs) in pairs {
+                prop_assert!(ours.to_bits().abs_diff(theirs.to_bits()) <= 1, "{} {}", ours, theirs);
             }
         }
     }

@@ -9,21 +9,21 @@ use bytes::Bytes;
 
 use super::entries::Stream;
 use super::group::{Group, Pending};
-use super::read_group::enter;
-use super::stream_group::{Asked, no_group};
+use super::read_group::touch_consumer;
+use super::stream_group::{NoGroupKind, no_group};
 use crate::command::stream_group::Given;
 use crate::command::{Error, GroupCommand, Reply, StreamId};
 use crate::keyspace::records::access::Writer;
 use crate::time::{Timestamp, UnixOffset};
 
 /// How many pending entries XAUTOCLAIM looks at for each that it may give. Source: Redis 7.2, `attempts_factor`.
-const LOOKS: u64 = 10;
+const ATTEMPTS_FACTOR: u64 = 10;
 
 /// What is to be done with entries that are pending.
 struct Claim<'a> {
     consumer: &'a Bytes,
     idle_min: Duration,
-    given: Timestamp,
+    delivered_at: Timestamp,
     deliveries: Option<u64>,
     is_forced: bool,
     only_ids: bool,
@@ -31,45 +31,52 @@ struct Claim<'a> {
 }
 
 /// What became of one of them.
-enum Claimed {
+enum ClaimResult {
     /// The consumer has it; this is what it is told.
-    Given(Reply),
+    Claimed(Reply),
     /// It is pending no longer, because the stream does not have it any more.
-    Gone,
+    Deleted,
     /// Nothing was done.
-    Left,
+    Skipped,
 }
 
 impl Claim<'_> {
     /// The consumer's number; it is let in if it is not there.
-    fn enter(&self, group: &mut Group) -> (u64, bool) {
-        enter(group, self.consumer, self.now)
+    fn touch_consumer(&self, group: &mut Group) -> (u64, bool) {
+        touch_consumer(group, self.consumer, self.now)
     }
 
-    fn take(&self, stream: &Stream, group: &mut Group, consumer: u64, id: StreamId) -> Claimed {
+    fn apply(
+        &self,
+        stream: &Stream,
+        group: &mut Group,
+        consumer: u64,
+        id: StreamId,
+    ) -> ClaimResult {
         let pending = group.get(id);
         if !stream.contains(id) {
             group.remove(id);
-            return if pending.is_some() { Claimed::Gone } else { Claimed::Left };
+            return if pending.is_some() { ClaimResult::Deleted } else { ClaimResult::Skipped };
         }
-        let is_idle = pending.is_none_or(|pending| self.now.since(pending.given) >= self.idle_min);
+        let is_idle =
+            pending.is_none_or(|pending| self.now.since(pending.delivered_at) >= self.idle_min);
         if !is_idle || (pending.is_none() && !self.is_forced) {
-            return Claimed::Left;
+            return ClaimResult::Skipped;
         }
         let before = pending.map_or(1, |pending| pending.deliveries);
-        let more = u64::from(!self.only_ids);
-        let deliveries = self.deliveries.unwrap_or_else(|| before.saturating_add(more));
-        group.put(Pending { id, consumer, given: self.given, deliveries });
+        let increment = u64::from(!self.only_ids);
+        let deliveries = self.deliveries.unwrap_or_else(|| before.saturating_add(increment));
+        group.put(Pending { id, consumer, delivered_at: self.delivered_at, deliveries });
         if let Some(consumer) = group.consumer_mut(consumer) {
             consumer.active = Some(self.now);
         }
         let entry = if self.only_ids { None } else { stream.get(id) };
-        Claimed::Given(entry.unwrap_or_else(|| id.into()))
+        ClaimResult::Claimed(entry.unwrap_or_else(|| id.into()))
     }
 }
 
 /// When an entry counts as given. What cannot be is now, as with Redis.
-fn given_at(given: Given, now: Timestamp, offset: UnixOffset) -> Timestamp {
+fn delivery_time(given: Given, now: Timestamp, offset: UnixOffset) -> Timestamp {
     let at = match given {
         Given::Now => None,
         Given::Ago(ago) => u64::try_from(ago).ok().and_then(|ago| now.as_millis().checked_sub(ago)),
@@ -88,8 +95,9 @@ impl Writer<'_> {
             command
         {
             let (idle_min, only_ids) = (*idle_min, *only_ids);
-            let (given, deliveries, is_forced) = (now, None, false);
-            let claim = Claim { consumer, idle_min, given, deliveries, is_forced, only_ids, now };
+            let (delivered_at, deliveries, is_forced) = (now, None, false);
+            let claim =
+                Claim { consumer, idle_min, delivered_at, deliveries, is_forced, only_ids, now };
             let claimed = self.group_claim_next(key, group, &claim, *start, *count)?;
             self.bind_consumer(key, group, consumer);
             return Ok(claimed);
@@ -100,7 +108,7 @@ impl Writer<'_> {
             consumer,
             idle_min,
             ids,
-            given,
+            given: delivered_at,
             deliveries,
             is_forced,
             only_ids,
@@ -113,7 +121,7 @@ impl Writer<'_> {
         let claim = Claim {
             consumer,
             idle_min: *idle_min,
-            given: given_at(*given, now, offset),
+            delivered_at: delivery_time(*delivered_at, now, offset),
             deliveries: *deliveries,
             is_forced: *is_forced,
             only_ids: *only_ids,
@@ -134,15 +142,15 @@ impl Writer<'_> {
     ) -> Result<Reply, Error> {
         let claimed = self.with_group(key, name, |stream, group| {
             group.last = group.last.max(last);
-            let (consumer, is_new) = claim.enter(group);
+            let (consumer, is_new) = claim.touch_consumer(group);
             let claimed = ids.iter().filter_map(|id| {
-                let claimed = claim.take(stream, group, consumer, *id);
-                if let Claimed::Given(reply) = claimed { Some(reply) } else { None }
+                let claimed = claim.apply(stream, group, consumer, *id);
+                if let ClaimResult::Claimed(reply) = claimed { Some(reply) } else { None }
             });
             (claimed.collect(), is_new)
         })?;
-        let (claimed, is_new) = claimed.ok_or_else(|| no_group(Asked::Entries, key, name))?;
-        self.note_entered(key, is_new);
+        let (claimed, is_new) = claimed.ok_or_else(|| no_group(NoGroupKind::Entries, key, name))?;
+        self.notify_new_consumer(key, is_new);
         Ok(Reply::Array(claimed))
     }
 
@@ -155,27 +163,27 @@ impl Writer<'_> {
         count: u64,
     ) -> Result<Reply, Error> {
         let claimed = self.with_group(key, name, |stream, group| {
-            let (consumer, is_new) = claim.enter(group);
-            let (mut claimed, mut gone) = (Vec::new(), Vec::new());
-            let (mut next, mut left) = (Some(start), count);
-            for _ in 0..count.saturating_mul(LOOKS) {
+            let (consumer, is_new) = claim.touch_consumer(group);
+            let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
+            let (mut next, mut remaining) = (Some(start), count);
+            for _ in 0..count.saturating_mul(ATTEMPTS_FACTOR) {
                 let pending = next.and_then(|next| group.pending(next).next());
-                let Some(Pending { id, .. }) = pending.filter(|_| left > 0) else { break };
+                let Some(Pending { id, .. }) = pending.filter(|_| remaining > 0) else { break };
                 next = id.next();
-                match claim.take(stream, group, consumer, id) {
-                    Claimed::Given(reply) => claimed.push(reply),
-                    Claimed::Gone => gone.push(id.into()),
-                    Claimed::Left => continue,
+                match claim.apply(stream, group, consumer, id) {
+                    ClaimResult::Claimed(reply) => claimed.push(reply),
+                    ClaimResult::Deleted => deleted.push(id.into()),
+                    ClaimResult::Skipped => continue,
                 }
-                left -= 1;
+                remaining -= 1;
             }
             let next = next.and_then(|next| group.pending(next).next());
             let next = next.map_or(StreamId::MIN, |pending| pending.id);
-            let parts = vec![next.into(), Reply::Array(claimed), Reply::Array(gone)];
+            let parts = vec![next.into(), Reply::Array(claimed), Reply::Array(deleted)];
             (Reply::Array(parts), is_new)
         })?;
-        let (reply, is_new) = claimed.ok_or_else(|| no_group(Asked::Entries, key, name))?;
-        self.note_entered(key, is_new);
+        let (reply, is_new) = claimed.ok_or_else(|| no_group(NoGroupKind::Entries, key, name))?;
+        self.notify_new_consumer(key, is_new);
         Ok(reply)
     }
 }

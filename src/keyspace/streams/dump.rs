@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::entries::{Stream, Walk};
+use super::entries::{EntryIter, Stream};
 use super::group::{Group, Pending};
 use crate::command::{Error, Reply, StreamId};
 use crate::keyspace::expiry::deadline::Clocks;
 use crate::rdb;
 use crate::time::Timestamp;
 
-const fn id_out(id: StreamId) -> rdb::StreamId {
+const fn to_rdb_id(id: StreamId) -> rdb::StreamId {
     rdb::StreamId { millis: id.millis, sequence: id.number }
 }
 
-const fn id_in(id: rdb::StreamId) -> StreamId {
+const fn from_rdb_id(id: rdb::StreamId) -> StreamId {
     StreamId { millis: id.millis, number: id.sequence }
 }
 
@@ -31,29 +31,27 @@ fn fields(entry: Reply) -> Vec<(Bytes, Bytes)> {
 }
 
 /// Gives all of a stream.
-pub(crate) fn plain(stream: &Stream, clocks: Clocks) -> rdb::Stream {
+pub(crate) fn to_rdb(stream: &Stream, clocks: Clocks) -> rdb::Stream {
     let unix = |at: Timestamp| clocks.offset.unwrap_or_default().to_unix(at).as_millis();
-    let entries = Walk::new(stream, StreamId::MIN, StreamId::MAX, false)
-        .map(|(id, entry)| rdb::StreamEntry { id: id_out(id), fields: fields(entry) });
+    let entries = EntryIter::new(stream, StreamId::MIN, StreamId::MAX, false)
+        .map(|(id, entry)| rdb::StreamEntry { id: to_rdb_id(id), fields: fields(entry) });
     let group = |(name, group): (&Bytes, &Arc<Group>)| {
         let consumers = group.consumers().map(|(_, consumer)| {
             let pending = consumer.pending(StreamId::MIN).filter_map(|id| group.get(id));
-            let pending = pending.map(|Pending { id, given, deliveries, .. }| rdb::Pending {
-                id: id_out(id),
-                at: unix(given),
-                deliveries,
+            let pending = pending.map(|Pending { id, delivered_at, deliveries, .. }| {
+                rdb::Pending { id: to_rdb_id(id), at: unix(delivered_at), deliveries }
             });
             let (seen, active) = (unix(consumer.seen), consumer.active.map(unix));
             let name = consumer.name.clone();
             rdb::Consumer { name, seen, active, pending: pending.collect() }
         });
-        let (last, consumers) = (id_out(group.last), consumers.collect());
+        let (last, consumers) = (to_rdb_id(group.last), consumers.collect());
         rdb::Group { name: name.clone(), last, read: group.read, consumers }
     };
     rdb::Stream {
         entries: entries.collect(),
-        last: id_out(stream.last),
-        deleted_max: id_out(stream.deleted),
+        last: to_rdb_id(stream.last),
+        deleted_max: to_rdb_id(stream.deleted),
         added: stream.added,
         groups: stream.groups.iter().map(group).collect(),
     }
@@ -63,35 +61,35 @@ pub(crate) fn plain(stream: &Stream, clocks: Clocks) -> rdb::Stream {
 ///
 /// # Errors
 /// When an entry has no field, or not a greater ID than the one before it.
-pub(crate) fn load(plain: &rdb::Stream, clocks: Clocks) -> Result<Stream, Error> {
+pub(crate) fn from_rdb(source: &rdb::Stream, clocks: Clocks) -> Result<Stream, Error> {
     let steady = |at: u64| {
         let at = clocks.offset.unwrap_or_default().to_steady(Timestamp::from_millis(at));
         // A keyspace that loads a file has not been told the time yet, so it cannot know what lies in the future.
         if clocks.steady == Timestamp::ZERO { at } else { at.min(clocks.steady) }
     };
     let mut stream = Stream::default();
-    for rdb::StreamEntry { id, fields } in &plain.entries {
-        let id = id_in(*id);
+    for rdb::StreamEntry { id, fields } in &source.entries {
+        let id = from_rdb_id(*id);
         if fields.is_empty() || (stream.len() > 0 && id <= stream.last) {
             return Err(Error::text("ERR Bad data format"));
         }
         stream.push(id, fields);
     }
-    stream.last = stream.last.max(id_in(plain.last));
-    (stream.deleted, stream.added) = (id_in(plain.deleted_max), plain.added);
-    for rdb::Group { name, last, read, consumers } in &plain.groups {
-        let mut group = Group::new(id_in(*last), *read);
+    stream.last = stream.last.max(from_rdb_id(source.last));
+    (stream.deleted, stream.added) = (from_rdb_id(source.deleted_max), source.added);
+    for rdb::Group { name, last, read, consumers } in &source.groups {
+        let mut group = Group::new(from_rdb_id(*last), *read);
         for rdb::Consumer { name, seen, active, pending } in consumers {
             if group.consumer(name).is_some() {
                 return Err(Error::text("ERR Bad data format"));
             }
-            let number = group.enter(name.clone(), steady(*seen));
+            let number = group.add_consumer(name.clone(), steady(*seen));
             if let Some(consumer) = group.consumer_mut(number) {
                 consumer.active = active.map(steady);
             }
             for rdb::Pending { id, at, deliveries } in pending {
-                let (id, given, deliveries) = (id_in(*id), steady(*at), *deliveries);
-                group.put(Pending { id, consumer: number, given, deliveries });
+                let (id, delivered_at, deliveries) = (from_rdb_id(*id), steady(*at), *deliveries);
+                group.put(Pending { id, consumer: number, delivered_at, deliveries });
             }
         }
         stream.groups.insert(name.clone(), Arc::new(group));

@@ -5,12 +5,12 @@
 use bytes::Bytes;
 
 use super::entries::Stream;
-use super::stream::most;
+use super::stream::count_limit;
 use crate::command::stream::After;
 use crate::command::stream_group::GroupRead;
 use crate::command::{GroupCommand, StreamCommand, StreamId};
 use crate::keyspace::answer::ELEMENTS_MAX;
-use crate::keyspace::cost::effort::COMPARED;
+use crate::keyspace::cost::effort::COMPARES_PER_UNIT;
 use crate::keyspace::records::access::Reader;
 
 impl Reader<'_> {
@@ -19,8 +19,8 @@ impl Reader<'_> {
         match command {
             StreamCommand::Add { key, trim: Some(trim), .. }
             | StreamCommand::Trim { key, trim } => {
-                let gone = stream(key).map_or(0, |stream| stream.count_trimmed(*trim));
-                (gone / COMPARED).saturating_add(1)
+                let trimmed = stream(key).map_or(0, |stream| stream.count_trimmed(*trim));
+                (trimmed / COMPARES_PER_UNIT).saturating_add(1)
             }
             StreamCommand::Delete { ids, .. } => ids.len(),
             StreamCommand::Remove(removal) => {
@@ -28,18 +28,18 @@ impl Reader<'_> {
                 removal.ids.len().saturating_mul(groups.saturating_add(1))
             }
             StreamCommand::Range { key, start, end, count, .. } => {
-                let wanted = most(count.unwrap_or(0));
-                stream(key).map_or(1, |stream| stream.count_about(*start, *end, wanted))
+                let limit = count_limit(count.unwrap_or(0));
+                stream(key).map_or(1, |stream| stream.estimate_count(*start, *end, limit))
             }
             StreamCommand::Read { streams, count, .. } => {
-                let behind = |(key, after): &(Bytes, After)| match (stream(key), after) {
+                let unread = |(key, after): &(Bytes, After)| match (stream(key), after) {
                     (Some(stream), After::Id(id)) => {
-                        stream.count_about(*id, StreamId::MAX, most(*count))
+                        stream.estimate_count(*id, StreamId::MAX, count_limit(*count))
                     }
                     (None, _) | (_, After::Last | After::AllButNewest) => 1,
                 };
-                let some = streams.iter().map(|one| behind(one).min(most(*count)));
-                some.fold(0, usize::saturating_add)
+                let efforts = streams.iter().map(|item| unread(item).min(count_limit(*count)));
+                efforts.fold(0, usize::saturating_add)
             }
             StreamCommand::Add { .. }
             | StreamCommand::SetId { .. }
@@ -54,7 +54,7 @@ impl Reader<'_> {
             GroupCommand::Acknowledge { ids, .. } | GroupCommand::Claim { ids, .. } => ids.len(),
             GroupCommand::ClaimNext { key, group, count, .. } => {
                 let group = self.group(key, group).ok().flatten();
-                group.map_or(1, |group| group.len()).min(most(*count))
+                group.map_or(1, |group| group.len()).min(count_limit(*count))
             }
             GroupCommand::Pending { query, .. } => {
                 let count = query.as_ref().map_or(1, |query| query.count);
@@ -74,18 +74,19 @@ impl Reader<'_> {
     }
 
     pub(crate) fn effort_of_group_read(&self, read: &GroupRead) -> usize {
-        let wanted = most(read.count);
-        let some = read.keys.iter().zip(&read.after).map(|(key, after)| {
+        let limit = count_limit(read.count);
+        let efforts = read.keys.iter().zip(&read.after).map(|(key, after)| {
             let stream = self.collection::<Stream>(key).ok().flatten();
             let group = stream.and_then(|stream| stream.groups.get(&read.group));
-            let behind = stream.zip(group);
-            behind.map_or(1, |(stream, group)| match after {
-                None => stream.count_about(group.last, StreamId::MAX, wanted),
-                Some(_) => {
-                    group.consumer(&read.consumer).map_or(1, |(_, one)| one.len()).min(wanted)
-                }
+            let target = stream.zip(group);
+            target.map_or(1, |(stream, group)| match after {
+                None => stream.estimate_count(group.last, StreamId::MAX, limit),
+                Some(_) => group
+                    .consumer(&read.consumer)
+                    .map_or(1, |(_, consumer)| consumer.len())
+                    .min(limit),
             })
         });
-        some.fold(0, usize::saturating_add)
+        efforts.fold(0, usize::saturating_add)
     }
 }

@@ -14,17 +14,17 @@ use super::group::Groups;
 use crate::command::stream::{Trim, TrimRule};
 use crate::command::{Reply, StreamId};
 use crate::keyspace::collections::chunks::Chunks;
-use crate::keyspace::cost::footprint::{BLOCK, parts};
+use crate::keyspace::cost::footprint::{BLOCK_COST, cost_of};
 
 /// So many blocks without entries may stay whatever the size of the stream.
-const EMPTY_MAX: usize = 64;
+const EMPTY_BLOCKS_MAX: usize = 64;
 
 /// Entries with IDs that grow.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stream {
     blocks: Chunks<Arc<Block>>,
     /// How many blocks have lost all their entries and stand between others.
-    empty: usize,
+    empty_blocks: usize,
     len: usize,
     /// How many bytes the blocks have together.
     bytes: usize,
@@ -40,8 +40,8 @@ pub(crate) struct Stream {
 /// Equal if they have the same entries and groups, and what comes next is kept alike.
 impl PartialEq for Stream {
     fn eq(&self, other: &Self) -> bool {
-        let facts = |stream: &Self| (stream.len, stream.last, stream.deleted, stream.added);
-        facts(self) == facts(other)
+        let metadata = |stream: &Self| (stream.len, stream.last, stream.deleted, stream.added);
+        metadata(self) == metadata(other)
             && self.groups == other.groups
             && self.blocks().eq(other.blocks())
     }
@@ -55,12 +55,12 @@ impl Stream {
 
     /// Its size. Blocks without entries, which no snapshot has, do not count.
     pub(crate) fn footprint(&self) -> u64 {
-        parts(self.count_blocks(), BLOCK, self.bytes).saturating_add(self.groups.footprint())
+        cost_of(self.count_blocks(), BLOCK_COST, self.bytes).saturating_add(self.groups.footprint())
     }
 
     /// How many pieces of memory it has.
-    pub(crate) fn pieces(&self) -> usize {
-        let groups = self.groups.values().map(|group| group.pieces());
+    pub(crate) fn allocations(&self) -> usize {
+        let groups = self.groups.values().map(|group| group.allocations());
         groups.fold(self.count_blocks(), usize::saturating_add)
     }
 
@@ -71,12 +71,12 @@ impl Stream {
 
     /// How many they are.
     pub(crate) fn count_blocks(&self) -> usize {
-        self.blocks.len() - self.empty
+        self.blocks.len() - self.empty_blocks
     }
 
     /// The ID of the first entry.
     pub(crate) fn first_id(&self) -> Option<StreamId> {
-        self.blocks.get(0)?.places().next().map(|place| place.id)
+        self.blocks.get(0)?.entries().next().map(|entry| entry.id)
     }
 
     /// The ID of the last entry.
@@ -94,7 +94,7 @@ impl Stream {
                 let before = block.bytes.len();
                 Arc::make_mut(block).push(id, fields);
                 self.bytes += block.bytes.len() - before;
-                return self.note_push(id);
+                return self.record_push(id);
             }
             // It grows no more. One that is shared has no space to spare.
             if let Some(block) = Arc::get_mut(block) {
@@ -104,10 +104,10 @@ impl Stream {
         let block = Block::new(id, fields);
         self.bytes += block.bytes.len();
         self.blocks.push_back(Arc::new(block));
-        self.note_push(id);
+        self.record_push(id);
     }
 
-    const fn note_push(&mut self, id: StreamId) {
+    const fn record_push(&mut self, id: StreamId) {
         self.len += 1;
         self.added = self.added.saturating_add(1);
         self.last = id;
@@ -115,11 +115,11 @@ impl Stream {
 
     /// Puts a block of a snapshot behind all others; tells whether it fits there.
     pub(crate) fn push_block(&mut self, block: Block) -> bool {
-        let is_behind = self.last_id().is_none_or(|last| last < block.first);
+        let is_ordered = self.last_id().is_none_or(|last| last < block.first);
         self.len += block.len as usize;
         self.bytes += block.bytes.len();
         self.blocks.push_back(Arc::new(block));
-        is_behind
+        is_ordered
     }
 
     /// The place of the block that has an ID, if any has. Cost: O(log n).
@@ -138,161 +138,161 @@ impl Stream {
     /// An entry as it is replied.
     pub(crate) fn get(&self, id: StreamId) -> Option<Reply> {
         let block = self.blocks.get(self.block_of(id))?;
-        let place = block.places().find(|place| place.id >= id).filter(|place| place.id == id)?;
+        let entry = block.entries().find(|entry| entry.id >= id).filter(|entry| entry.id == id)?;
         // Its words alone: many that are asked for one by one would keep a copy of the block each.
-        let text = |word| block.bytes.get(word).map(Bytes::copy_from_slice).unwrap_or_default();
-        Some(block.show(&place, text))
+        let text = |range| block.bytes.get(range).map(Bytes::copy_from_slice).unwrap_or_default();
+        Some(block.to_reply(&entry, text))
     }
 
     pub(crate) fn contains(&self, id: StreamId) -> bool {
         let block = self.blocks.get(self.block_of(id));
-        let found = block.and_then(|block| block.places().find(|place| place.id >= id));
-        found.is_some_and(|place| place.id == id)
+        let next = block.and_then(|block| block.entries().find(|entry| entry.id >= id));
+        next.is_some_and(|entry| entry.id == id)
     }
 
     /// Removes an entry; tells whether it was there.
     pub(crate) fn remove(&mut self, id: StreamId) -> bool {
-        let place = self.block_of(id);
+        let index = self.block_of(id);
         if !self.contains(id) {
             return false;
         }
-        let Some(block) = self.blocks.get_mut(place).map(Arc::make_mut) else { return false };
+        let Some(block) = self.blocks.get_mut(index).map(Arc::make_mut) else { return false };
         let before = block.bytes.len();
         block.remove(id);
         self.bytes -= before - block.bytes.len();
         self.len -= 1;
         if block.len == 0 {
-            self.empty += 1;
-            self.tidy();
+            self.empty_blocks += 1;
+            self.drop_empty_blocks();
         }
         true
     }
 
     /// Holds the invariant about blocks without entries, and lets no more of them stand than others.
-    fn tidy(&mut self) {
+    fn drop_empty_blocks(&mut self) {
         let is_empty = |block: Option<&Arc<Block>>| block.is_some_and(|block| block.len == 0);
         while is_empty(self.blocks.get(0)) {
             self.blocks.pop_front();
-            self.empty -= 1;
+            self.empty_blocks -= 1;
         }
         while is_empty(self.blocks.get(self.blocks.len().wrapping_sub(1))) {
             self.blocks.pop_back();
-            self.empty -= 1;
+            self.empty_blocks -= 1;
         }
-        if self.empty > EMPTY_MAX.max(self.blocks.len() / 2) {
+        if self.empty_blocks > EMPTY_BLOCKS_MAX.max(self.blocks.len() / 2) {
             self.blocks.retain(|block| block.len > 0);
-            self.empty = 0;
+            self.empty_blocks = 0;
         }
     }
 
     /// About how many entries stand between two IDs, up to `most`. Blocks without entries, which no snapshot has, do not count, so
     /// that all nodes say the same.
-    pub(crate) fn count_about(&self, start: StreamId, end: StreamId, most: usize) -> usize {
-        let behind = self.blocks.range(self.block_of(start)..usize::MAX);
-        let behind = behind.filter(|block| block.len > 0 && block.first > start);
+    pub(crate) fn estimate_count(&self, start: StreamId, end: StreamId, max: usize) -> usize {
+        let later = self.blocks.range(self.block_of(start)..usize::MAX);
+        let later = later.filter(|block| block.len > 0 && block.first > start);
         let mut count = ENTRIES_MAX as usize;
-        for block in behind.take_while(|block| block.first <= end) {
-            if count >= most {
+        for block in later.take_while(|block| block.first <= end) {
+            if count >= max {
                 break;
             }
             count = count.saturating_add(block.len as usize);
         }
-        count.min(most).min(self.len)
+        count.min(max).min(self.len)
     }
 
     /// About how many entries a trim removes.
     pub(crate) fn count_trimmed(&self, trim: Trim) -> usize {
-        let gone = match trim.kept {
-            TrimRule::Newest(most) => {
-                self.len.saturating_sub(usize::try_from(most).unwrap_or(usize::MAX))
+        let excess = match trim.kept {
+            TrimRule::Newest(max) => {
+                self.len.saturating_sub(usize::try_from(max).unwrap_or(usize::MAX))
             }
-            TrimRule::From(id) => self.count_about(StreamId::MIN, id, usize::MAX),
+            TrimRule::From(id) => self.estimate_count(StreamId::MIN, id, usize::MAX),
         };
         let limit = usize::try_from(trim.limit).ok().filter(|limit| *limit > 0);
-        gone.min(limit.unwrap_or(usize::MAX))
+        excess.min(limit.unwrap_or(usize::MAX))
     }
 
     /// Removes the oldest entries; gives how many, and what is to be freed.
     pub(crate) fn trim(&mut self, trim: Trim) -> (usize, Option<Self>) {
         let limit = usize::try_from(trim.limit).ok().filter(|limit| *limit > 0);
-        let (mut whole, mut removed, mut part) = (0, 0, 0);
-        while let Some(block) = self.blocks.get(whole) {
-            let (left, entries) = (self.len - removed, block.len as usize);
+        let (mut full_blocks, mut removed, mut partial) = (0, 0, 0);
+        while let Some(block) = self.blocks.get(full_blocks) {
+            let (remaining, entries) = (self.len - removed, block.len as usize);
             if limit.is_some_and(|limit| removed + entries > limit) {
                 break;
             }
             // How many of its entries are to go.
-            let gone = match trim.kept {
-                TrimRule::Newest(most) => {
-                    left.saturating_sub(usize::try_from(most).unwrap_or(usize::MAX))
+            let excess = match trim.kept {
+                TrimRule::Newest(max) => {
+                    remaining.saturating_sub(usize::try_from(max).unwrap_or(usize::MAX))
                 }
                 TrimRule::From(id) if block.first >= id => 0,
-                TrimRule::From(id) => match self.blocks.get(whole + 1) {
+                TrimRule::From(id) => match self.blocks.get(full_blocks + 1) {
                     Some(next) if next.first <= id => entries,
-                    _ => block.places().take_while(|place| place.id < id).count(),
+                    _ => block.entries().take_while(|entry| entry.id < id).count(),
                 },
             };
-            if gone < entries || left == 0 {
-                part = if trim.is_rough { 0 } else { gone };
+            if excess < entries || remaining == 0 {
+                partial = if trim.is_rough { 0 } else { excess };
                 break;
             }
-            self.empty -= usize::from(entries == 0);
+            self.empty_blocks -= usize::from(entries == 0);
             self.bytes -= block.bytes.len();
             removed += entries;
-            whole += 1;
+            full_blocks += 1;
         }
-        self.len -= removed + part;
-        if part > 0
-            && let Some(block) = self.blocks.get_mut(whole)
+        self.len -= removed + partial;
+        if partial > 0
+            && let Some(block) = self.blocks.get_mut(full_blocks)
         {
             let before = block.bytes.len();
-            Arc::make_mut(block).remove_first(u32::try_from(part).unwrap_or(u32::MAX));
+            Arc::make_mut(block).remove_first(u32::try_from(partial).unwrap_or(u32::MAX));
             self.bytes -= before - block.bytes.len();
         }
-        if whole == 0 {
-            return (part, None);
+        if full_blocks == 0 {
+            return (partial, None);
         }
-        let [before, _] = self.blocks.trim(whole..usize::MAX);
-        self.tidy();
-        (removed + part, Some(Self { blocks: before, ..Self::default() }))
+        let [before, _] = self.blocks.trim(full_blocks..usize::MAX);
+        self.drop_empty_blocks();
+        (removed + partial, Some(Self { blocks: before, ..Self::default() }))
     }
 }
 
 /// The entries between two IDs, one by one, as they are replied.
-pub(crate) struct Walk<S> {
+pub(crate) struct EntryIter<S> {
     stream: S,
     ids: (StreamId, StreamId),
     is_reversed: bool,
     /// The place of the next block; none behind the last.
     next: Option<usize>,
     /// What is left of the block before, the next entry last.
-    places: Vec<EntryPosition>,
+    positions: Vec<EntryPosition>,
     block: Arc<Block>,
     /// The bytes of that block.
     bytes: Bytes,
 }
 
-impl<S: Deref<Target = Stream>> Walk<S> {
+impl<S: Deref<Target = Stream>> EntryIter<S> {
     pub(crate) fn new(stream: S, start: StreamId, end: StreamId, is_reversed: bool) -> Self {
         let next = stream.block_of(if is_reversed { end } else { start });
         let block = Arc::new(Block { first: start, added: 0, len: 0, bytes: Vec::new() });
-        let (next, places, bytes) = (Some(next), Vec::new(), Bytes::new());
-        Self { stream, ids: (start, end), is_reversed, next, places, block, bytes }
+        let (next, positions, bytes) = (Some(next), Vec::new(), Bytes::new());
+        Self { stream, ids: (start, end), is_reversed, next, positions, block, bytes }
     }
 
     /// Takes the entries of the next block that has some; tells whether there is one.
-    fn turn(&mut self) -> bool {
+    fn load_block(&mut self) -> bool {
         let (start, end) = self.ids;
         while let Some(at) = self.next
             && let Some(block) = self.stream.blocks.get(at)
             && block.first <= end
         {
             self.next = if self.is_reversed { at.checked_sub(1) } else { Some(at + 1) };
-            let wanted = block.places().skip_while(|place| place.id < start);
-            self.places.extend(wanted.take_while(|place| place.id <= end));
-            if !self.places.is_empty() {
+            let from_start = block.entries().skip_while(|entry| entry.id < start);
+            self.positions.extend(from_start.take_while(|entry| entry.id <= end));
+            if !self.positions.is_empty() {
                 if !self.is_reversed {
-                    self.places.reverse();
+                    self.positions.reverse();
                 }
                 self.bytes = Bytes::copy_from_slice(&block.bytes);
                 self.block = Arc::clone(block);
@@ -307,14 +307,14 @@ impl<S: Deref<Target = Stream>> Walk<S> {
     }
 }
 
-impl<S: Deref<Target = Stream>> Iterator for Walk<S> {
+impl<S: Deref<Target = Stream>> Iterator for EntryIter<S> {
     type Item = (StreamId, Reply);
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.places.is_empty() && !self.turn() {
+        if self.positions.is_empty() && !self.load_block() {
             return None;
         }
-        let place = self.places.pop()?;
-        Some((place.id, self.block.show(&place, |word| self.bytes.slice(word))))
+        let entry = self.positions.pop()?;
+        Some((entry.id, self.block.to_reply(&entry, |range| self.bytes.slice(range))))
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct Block {
 pub(crate) struct EntryPosition {
     pub(crate) id: StreamId,
     /// All of it.
-    whole: Range<usize>,
+    range: Range<usize>,
     /// Where its fields begin.
     fields: usize,
 }
@@ -49,7 +49,7 @@ impl Block {
     /// Makes a block with one entry.
     pub(crate) fn new(id: StreamId, fields: &[(Bytes, Bytes)]) -> Self {
         let mut bytes = Vec::new();
-        put_number(&mut bytes, fields.len() as u64);
+        put_varint(&mut bytes, fields.len() as u64);
         fields.iter().for_each(|(field, _)| put_text(&mut bytes, field));
         let mut block = Self { first: id, added: 0, len: 0, bytes };
         block.push(id, fields);
@@ -57,18 +57,21 @@ impl Block {
     }
 
     /// Makes a block of what stood in a snapshot, unless it is none.
-    pub(crate) fn checked(first: StreamId, added: u32, bytes: Vec<u8>) -> Option<Self> {
+    pub(crate) fn from_snapshot(first: StreamId, added: u32, bytes: Vec<u8>) -> Option<Self> {
         let mut block = Self { first, added, len: 0, bytes };
         let mut at = block.names()?.end;
         let mut last = None;
         while at < block.bytes.len() {
-            let place = block.place(at)?;
-            let fields = block.words(&place)?.filter(|word| word.is_some()).count();
-            let is_sound = fields > 0 && fields % 2 == 0 && last.is_none_or(|last| last < place.id);
-            if !is_sound || place.id < first || block.words(&place)?.any(|word| word.is_none()) {
+            let entry = block.entry_at(at)?;
+            let fields = block.string_ranges(&entry)?.filter(|word| word.is_some()).count();
+            let is_valid = fields > 0 && fields % 2 == 0 && last.is_none_or(|last| last < entry.id);
+            if !is_valid
+                || entry.id < first
+                || block.string_ranges(&entry)?.any(|word| word.is_none())
+            {
                 return None;
             }
-            (last, at) = (Some(place.id), place.whole.end);
+            (last, at) = (Some(entry.id), entry.range.end);
             block.len = block.len.checked_add(1)?;
         }
         (block.len > 0 && block.len <= added).then_some(block)
@@ -77,25 +80,25 @@ impl Block {
     /// Tells whether an entry belongs into another block.
     pub(crate) fn is_full_for(&self, fields: &[(Bytes, Bytes)]) -> bool {
         let length = |(field, value): &(Bytes, Bytes)| field.len().saturating_add(value.len());
-        let more = fields.iter().map(length).fold(self.bytes.len(), usize::saturating_add);
-        self.added >= ENTRIES_MAX || more >= BYTES_MAX
+        let new_len = fields.iter().map(length).fold(self.bytes.len(), usize::saturating_add);
+        self.added >= ENTRIES_MAX || new_len >= BYTES_MAX
     }
 
     /// Adds an entry behind all others.
     pub(crate) fn push(&mut self, id: StreamId, fields: &[(Bytes, Bytes)]) {
         let is_same = self.has_names(fields);
-        let length = |text: &Bytes| length_of(text.len() as u64) + text.len();
+        let length = |text: &Bytes| varint_len(text.len() as u64) + text.len();
         let names = |(field, _): &(Bytes, Bytes)| if is_same { 0 } else { length(field) };
         let count = if is_same { 0 } else { fields.len() as u64 };
-        let words: usize = fields.iter().map(|pair| names(pair) + length(&pair.1)).sum();
+        let payload_len: usize = fields.iter().map(|pair| names(pair) + length(&pair.1)).sum();
         let millis = id.millis.wrapping_sub(self.first.millis);
-        put_number(&mut self.bytes, millis);
-        put_number(
+        put_varint(&mut self.bytes, millis);
+        put_varint(
             &mut self.bytes,
             if millis == 0 { id.number - self.first.number } else { id.number },
         );
-        put_number(&mut self.bytes, (length_of(count) + words) as u64);
-        put_number(&mut self.bytes, count);
+        put_varint(&mut self.bytes, (varint_len(count) + payload_len) as u64);
+        put_varint(&mut self.bytes, count);
         for (field, value) in fields {
             if !is_same {
                 put_text(&mut self.bytes, field);
@@ -108,63 +111,64 @@ impl Block {
 
     /// Tells whether an entry has the fields of the block.
     fn has_names(&self, fields: &[(Bytes, Bytes)]) -> bool {
-        let mut rest = Rest { bytes: &self.bytes, at: 0 };
-        rest.number() == Some(fields.len() as u64)
+        let mut cursor = Cursor { bytes: &self.bytes, at: 0 };
+        cursor.varint() == Some(fields.len() as u64)
             && fields.iter().all(|(field, _)| {
-                rest.text().and_then(|name| self.bytes.get(name)) == Some(&field[..])
+                cursor.text().and_then(|name| self.bytes.get(name)) == Some(&field[..])
             })
     }
 
     /// Where the fields of the block stand, behind their number.
     fn names(&self) -> Option<Range<usize>> {
-        let mut rest = Rest { bytes: &self.bytes, at: 0 };
-        let count = rest.number()?;
-        let start = rest.at;
+        let mut cursor = Cursor { bytes: &self.bytes, at: 0 };
+        let count = cursor.varint()?;
+        let start = cursor.at;
         for _ in 0..count {
-            rest.text()?;
+            cursor.text()?;
         }
-        Some(start..rest.at)
+        Some(start..cursor.at)
     }
 
     /// The entry that begins at some byte.
-    fn place(&self, start: usize) -> Option<EntryPosition> {
-        let mut rest = Rest { bytes: &self.bytes, at: start };
-        let (millis, number, length) = (rest.number()?, rest.number()?, rest.number()?);
+    fn entry_at(&self, start: usize) -> Option<EntryPosition> {
+        let mut cursor = Cursor { bytes: &self.bytes, at: start };
+        let (millis, number, length) = (cursor.varint()?, cursor.varint()?, cursor.varint()?);
         let base = if millis == 0 { self.first.number } else { 0 };
         let id = StreamId {
             millis: self.first.millis.checked_add(millis)?,
             number: base.checked_add(number)?,
         };
-        let end = rest.at.checked_add(usize::try_from(length).ok()?)?;
+        let end = cursor.at.checked_add(usize::try_from(length).ok()?)?;
         (end <= self.bytes.len()).then_some(EntryPosition {
             id,
-            whole: start..end,
-            fields: rest.at,
+            range: start..end,
+            fields: cursor.at,
         })
     }
 
     /// All its entries.
-    pub(crate) fn places(&self) -> impl Iterator<Item = EntryPosition> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = EntryPosition> {
         let mut at = self.names().map_or(usize::MAX, |names| names.end);
         std::iter::from_fn(move || {
-            let place = self.place(at)?;
-            at = place.whole.end;
-            Some(place)
+            let entry = self.entry_at(at)?;
+            at = entry.range.end;
+            Some(entry)
         })
     }
 
     /// The ID of its last entry.
     pub(crate) fn last(&self) -> Option<StreamId> {
-        self.places().last().map(|place| place.id)
+        self.entries().last().map(|entry| entry.id)
     }
 
     /// Removes an entry; tells whether it was there.
     pub(crate) fn remove(&mut self, id: StreamId) -> bool {
-        let Some(place) = self.places().find(|place| place.id >= id).filter(|place| place.id == id)
+        let Some(entry) =
+            self.entries().find(|entry| entry.id >= id).filter(|entry| entry.id == id)
         else {
             return false;
         };
-        self.cut(place.whole, 1);
+        self.cut(entry.range, 1);
         true
     }
 
@@ -172,8 +176,8 @@ impl Block {
     pub(crate) fn remove_first(&mut self, count: u32) {
         let start = self.names().map_or(0, |names| names.end);
         let last = usize::try_from(count).ok().and_then(|count| count.checked_sub(1));
-        if let Some(place) = last.and_then(|last| self.places().nth(last)) {
-            self.cut(start..place.whole.end, count);
+        if let Some(entry) = last.and_then(|last| self.entries().nth(last)) {
+            self.cut(start..entry.range.end, count);
         }
     }
 
@@ -186,52 +190,56 @@ impl Block {
     }
 
     /// Where the words of an entry stand, fields and values in turn. None among them stands for damage.
-    fn words(&self, place: &EntryPosition) -> Option<impl Iterator<Item = Option<Range<usize>>>> {
-        let end = place.whole.end;
-        let mut rest = Rest { bytes: self.bytes.get(..end)?, at: place.fields };
-        let count = rest.number()?;
-        let mut names = Rest { bytes: &self.bytes, at: 0 };
-        let of_block = names.number()?;
-        let mut left = if count == 0 { of_block } else { count }.checked_mul(2)?;
+    fn string_ranges(
+        &self,
+        entry: &EntryPosition,
+    ) -> Option<impl Iterator<Item = Option<Range<usize>>>> {
+        let end = entry.range.end;
+        let mut cursor = Cursor { bytes: self.bytes.get(..end)?, at: entry.fields };
+        let count = cursor.varint()?;
+        let mut names = Cursor { bytes: &self.bytes, at: 0 };
+        let shared_count = names.varint()?;
+        let mut remaining = if count == 0 { shared_count } else { count }.checked_mul(2)?;
         let mut is_done = false;
         Some(std::iter::from_fn(move || {
-            if left == 0 || is_done {
+            if remaining == 0 || is_done {
                 // Nothing stands behind the last value.
-                return (!std::mem::replace(&mut is_done, true) && rest.at != end).then_some(None);
+                return (!std::mem::replace(&mut is_done, true) && cursor.at != end)
+                    .then_some(None);
             }
-            left -= 1;
-            let is_name = left % 2 == 1;
-            let word = if count == 0 && is_name { names.text() } else { rest.text() };
+            remaining -= 1;
+            let is_name = remaining % 2 == 1;
+            let word = if count == 0 && is_name { names.text() } else { cursor.text() };
             is_done = word.is_none();
             Some(word)
         }))
     }
 
     /// An entry as it is replied: its ID, and its fields with their values. `text` gives those at some bytes.
-    pub(crate) fn show(
+    pub(crate) fn to_reply(
         &self,
-        place: &EntryPosition,
+        entry: &EntryPosition,
         text: impl Fn(Range<usize>) -> Bytes,
     ) -> Reply {
-        let words = self.words(place).into_iter().flatten().flatten();
+        let words = self.string_ranges(entry).into_iter().flatten().flatten();
         let words = words.map(|word| Reply::Bulk(text(word)));
-        Reply::Array(vec![place.id.into(), Reply::Array(words.collect())])
+        Reply::Array(vec![entry.id.into(), Reply::Array(words.collect())])
     }
 }
 
 /// Reads bytes from the front.
-struct Rest<'a> {
+struct Cursor<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-impl Rest<'_> {
-    fn number(&mut self) -> Option<u64> {
+impl Cursor<'_> {
+    fn varint(&mut self) -> Option<u64> {
         let mut number = 0;
-        for place in 0..10 {
+        for index in 0..10 {
             let byte = *self.bytes.get(self.at)?;
             self.at += 1;
-            number |= u64::from(byte & 0x7f).checked_shl(place * 7)?;
+            number |= u64::from(byte & 0x7f).checked_shl(index * 7)?;
             if byte < 0x80 {
                 return Some(number);
             }
@@ -240,7 +248,7 @@ impl Rest<'_> {
     }
 
     fn text(&mut self) -> Option<Range<usize>> {
-        let length = usize::try_from(self.number()?).ok()?;
+        let length = usize::try_from(self.varint()?).ok()?;
         let end = self.at.checked_add(length)?;
         let text = self.at..end;
         self.at = end;
@@ -248,7 +256,7 @@ impl Rest<'_> {
     }
 }
 
-fn put_number(bytes: &mut Vec<u8>, mut number: u64) {
+fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         bytes.push(0x80 | low_bits(number));
         number >>= 7;
@@ -261,11 +269,11 @@ fn low_bits(number: u64) -> u8 {
 }
 
 fn put_text(bytes: &mut Vec<u8>, text: &[u8]) {
-    put_number(bytes, text.len() as u64);
+    put_varint(bytes, text.len() as u64);
     bytes.extend_from_slice(text);
 }
 
 /// How many bytes a number takes.
-fn length_of(number: u64) -> usize {
+fn varint_len(number: u64) -> usize {
     usize::try_from((64 - (number | 1).leading_zeros()).div_ceil(7)).unwrap_or(10)
 }

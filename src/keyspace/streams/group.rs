@@ -11,8 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::StreamId;
-use crate::keyspace::collections::rank_tree::Ranks;
-use crate::keyspace::cost::footprint::{CONSUMER, GROUP, PENDING, parts};
+use crate::keyspace::collections::rank_tree::RankTree;
+use crate::keyspace::cost::footprint::{CONSUMER_COST, GROUP_COST, PENDING_COST, cost_of};
 use crate::time::Timestamp;
 
 /// An entry that was given and not acknowledged.
@@ -22,7 +22,7 @@ pub(crate) struct Pending {
     /// The number of the consumer that has it.
     pub(crate) consumer: u64,
     /// When it was given, by the replicated clock.
-    pub(crate) given: Timestamp,
+    pub(crate) delivered_at: Timestamp,
     /// How often it was.
     pub(crate) deliveries: u64,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Consumer {
     pub(crate) seen: Timestamp,
     /// When it last got something, if it ever did.
     pub(crate) active: Option<Timestamp>,
-    pending: Ranks<StreamId>,
+    pending: RankTree<StreamId>,
 }
 
 /// A group of consumers that share the entries of a stream.
@@ -45,11 +45,11 @@ pub(crate) struct Group {
     pub(crate) last: StreamId,
     /// How many entries came up to that one, if that is known.
     pub(crate) read: Option<u64>,
-    pending: Ranks<Pending>,
+    pending: RankTree<Pending>,
     numbers: BTreeMap<Bytes, u64>,
     consumers: BTreeMap<u64, Consumer>,
     /// The number of the next consumer.
-    next: u64,
+    next_consumer: u64,
     /// How many bytes the names of the consumers have together.
     name_bytes: usize,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Group {
 /// The groups of a stream, by their names. A group is taken out to be changed, so that their size stays right.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Groups {
-    all: BTreeMap<Bytes, Arc<Group>>,
+    by_name: BTreeMap<Bytes, Arc<Group>>,
     footprint: u64,
 }
 
@@ -65,7 +65,7 @@ impl Deref for Groups {
     type Target = BTreeMap<Bytes, Arc<Group>>;
 
     fn deref(&self) -> &Self::Target {
-        &self.all
+        &self.by_name
     }
 }
 
@@ -77,11 +77,11 @@ impl Groups {
     pub(crate) fn insert(&mut self, name: Bytes, group: Arc<Group>) {
         self.remove(&name);
         self.footprint += group.footprint(&name);
-        self.all.insert(name, group);
+        self.by_name.insert(name, group);
     }
 
     pub(crate) fn remove(&mut self, name: &[u8]) -> Option<Arc<Group>> {
-        self.all.remove(name).inspect(|group| self.footprint -= group.footprint(name))
+        self.by_name.remove(name).inspect(|group| self.footprint -= group.footprint(name))
     }
 }
 
@@ -89,11 +89,13 @@ impl Groups {
 impl PartialEq for Group {
     fn eq(&self, other: &Self) -> bool {
         let consumers = |group: &Self| {
-            let facts = |one: &Consumer| (one.name.clone(), one.seen, one.active);
-            group.consumers().map(|(_, one)| facts(one)).collect::<Vec<_>>()
+            let metadata =
+                |consumer: &Consumer| (consumer.name.clone(), consumer.seen, consumer.active);
+            group.consumers().map(|(_, consumer)| metadata(consumer)).collect::<Vec<_>>()
         };
         let pending = |group: &Self| {
-            let named = |one: Pending| (group.name(one.consumer), Pending { consumer: 0, ..one });
+            let named =
+                |entry: Pending| (group.name(entry.consumer), Pending { consumer: 0, ..entry });
             group.pending(StreamId::MIN).map(named).collect::<Vec<_>>()
         };
         (self.last, self.read) == (other.last, other.read)
@@ -114,7 +116,7 @@ impl Consumer {
     }
 
     /// Notes that an entry is pending, or no longer.
-    fn note(&mut self, id: StreamId, is_pending: bool) {
+    fn set_pending(&mut self, id: StreamId, is_pending: bool) {
         let rank = self.pending.count_before(|other| *other < id);
         if is_pending {
             self.pending.insert(rank, id);
@@ -135,13 +137,13 @@ impl Group {
     }
 
     fn footprint(&self, name: &[u8]) -> u64 {
-        parts(1, GROUP, name.len())
-            + parts(self.consumers.len(), CONSUMER, self.name_bytes)
-            + parts(self.len(), PENDING, 0)
+        cost_of(1, GROUP_COST, name.len())
+            + cost_of(self.consumers.len(), CONSUMER_COST, self.name_bytes)
+            + cost_of(self.len(), PENDING_COST, 0)
     }
 
     /// How many pieces of memory it has.
-    pub(crate) fn pieces(&self) -> usize {
+    pub(crate) fn allocations(&self) -> usize {
         self.consumers.len().saturating_add(self.len() / 64).saturating_add(1)
     }
 
@@ -163,14 +165,14 @@ impl Group {
 
     /// The name of the consumer with a number.
     pub(crate) fn name(&self, number: u64) -> Bytes {
-        self.consumers.get(&number).map(|one| one.name.clone()).unwrap_or_default()
+        self.consumers.get(&number).map(|consumer| consumer.name.clone()).unwrap_or_default()
     }
 
     /// Lets a consumer in that is not there yet; gives its number.
-    pub(crate) fn enter(&mut self, name: Bytes, now: Timestamp) -> u64 {
-        let number = self.next;
-        self.next = self.next.saturating_add(1);
-        let (seen, active, pending) = (now, None, Ranks::default());
+    pub(crate) fn add_consumer(&mut self, name: Bytes, now: Timestamp) -> u64 {
+        let number = self.next_consumer;
+        self.next_consumer = self.next_consumer.saturating_add(1);
+        let (seen, active, pending) = (now, None, RankTree::default());
         self.name_bytes += name.len();
         self.numbers.insert(name.clone(), number);
         self.consumers.insert(number, Consumer { name, seen, active, pending });
@@ -178,7 +180,7 @@ impl Group {
     }
 
     /// Removes a consumer with all that is pending for it; gives how much that was.
-    pub(crate) fn expel(&mut self, name: &[u8]) -> Option<usize> {
+    pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let consumer = self.consumers.remove(&self.numbers.remove(name)?)?;
         self.name_bytes -= name.len();
         for id in consumer.pending(StreamId::MIN) {
@@ -195,7 +197,7 @@ impl Group {
             consumer.map(|consumer| consumer.pending(StreamId::MIN).collect());
         for id in ids.unwrap_or_default() {
             if let Some(pending) = self.get(id) {
-                self.put(Pending { given: Timestamp::ZERO, ..pending });
+                self.put(Pending { delivered_at: Timestamp::ZERO, ..pending });
             }
         }
     }
@@ -228,10 +230,10 @@ impl Group {
         }
         if before.map(|before| before.consumer) != Some(pending.consumer) {
             if let Some(old) = before.and_then(|before| self.consumers.get_mut(&before.consumer)) {
-                old.note(pending.id, false);
+                old.set_pending(pending.id, false);
             }
             if let Some(new) = self.consumers.get_mut(&pending.consumer) {
-                new.note(pending.id, true);
+                new.set_pending(pending.id, true);
             }
         }
     }
@@ -242,7 +244,7 @@ impl Group {
         let rank = self.rank(id);
         self.pending.remove(rank);
         if let Some(consumer) = self.consumers.get_mut(&consumer) {
-            consumer.note(id, false);
+            consumer.set_pending(id, false);
         }
         true
     }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::entries::{Stream, Walk};
+use super::entries::{EntryIter, Stream};
 use super::group::{Consumer, Group, Pending};
 use super::lag::History;
-use super::stream::most;
+use super::stream::count_limit;
 use crate::command::stream_group::{GROUP_HELP, INFO_HELP};
 use crate::command::{Error, Level, Reply, StreamId};
 use crate::keyspace::records::access::Reader;
@@ -21,90 +21,92 @@ pub(crate) fn help(is_info: bool) -> Reply {
 }
 
 /// Names with their values.
-fn facts<const N: usize>(facts: [(&'static str, Reply); N]) -> Reply {
+fn info_map<const N: usize>(info_map: [(&'static str, Reply); N]) -> Reply {
     let pair = |(name, value): (&'static str, Reply)| {
         [Reply::Bulk(Bytes::from_static(name.as_bytes())), value]
     };
-    Reply::Map(facts.into_iter().flat_map(pair).collect())
+    Reply::Map(info_map.into_iter().flat_map(pair).collect())
 }
 
 fn number_or_nil(number: Option<u64>) -> Reply {
-    number.map_or(Reply::Nil, number_of)
+    number.map_or(Reply::Nil, integer_reply)
 }
 
 pub(crate) fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-pub(crate) fn number_of(number: u64) -> Reply {
+pub(crate) fn integer_reply(number: u64) -> Reply {
     Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
 impl Reader<'_> {
-    fn unix(&self, at: Timestamp) -> Reply {
-        number_of(self.clocks().offset.unwrap_or_default().to_unix(at).as_millis())
+    fn unix_reply(&self, at: Timestamp) -> Reply {
+        integer_reply(self.clocks().offset.unwrap_or_default().to_unix(at).as_millis())
     }
 
     pub(crate) fn stream_info(&self, key: &Bytes, full: Option<u64>) -> Result<Reply, Error> {
         let stream = self.collection::<Stream>(key)?.ok_or(Error::NoSuchKey)?;
         let keys = stream.count_blocks();
-        let begin = [
+        let common = [
             ("length", Reply::count(stream.len())),
             ("radix-tree-keys", Reply::count(keys)),
             ("radix-tree-nodes", Reply::count(keys + 1)),
             ("last-generated-id", stream.last.into()),
             ("max-deleted-entry-id", stream.deleted.into()),
-            ("entries-added", number_of(stream.added)),
+            ("entries-added", integer_reply(stream.added)),
             ("recorded-first-entry-id", stream.first_id().unwrap_or_default().into()),
         ];
         let entry = |id: Option<StreamId>| id.and_then(|id| stream.get(id)).unwrap_or(Reply::Nil);
         let rest = match full {
-            None => facts([
+            None => info_map([
                 ("groups", Reply::count(stream.groups.len())),
                 ("first-entry", entry(stream.first_id())),
                 ("last-entry", entry(stream.last_id())),
             ]),
             Some(count) => {
-                let walk = Walk::new(stream, StreamId::MIN, StreamId::MAX, false);
-                let entries = walk.take(most(count)).map(|(_, entry)| entry).collect();
+                let walk = EntryIter::new(stream, StreamId::MIN, StreamId::MAX, false);
+                let entries = walk.take(count_limit(count)).map(|(_, entry)| entry).collect();
                 let groups = stream.groups.iter();
                 let groups =
-                    groups.map(|(name, group)| self.group_in_full(stream, name, group, count));
-                facts([
+                    groups.map(|(name, group)| self.full_group_info(stream, name, group, count));
+                info_map([
                     ("entries", Reply::Array(entries)),
                     ("groups", Reply::Array(groups.collect())),
                 ])
             }
         };
-        let (Reply::Map(mut all), Reply::Map(rest)) = (facts(begin), rest) else {
+        let (Reply::Map(mut all), Reply::Map(rest)) = (info_map(common), rest) else {
             unreachable!("both are made here")
         };
         all.extend(rest);
         Ok(Reply::Map(all))
     }
 
-    fn group_in_full(&self, stream: &Stream, name: &Bytes, group: &Group, count: u64) -> Reply {
-        let given = |pending: Pending| [self.unix(pending.given), number_of(pending.deliveries)];
-        let pending = group.pending(StreamId::MIN).take(most(count)).map(|pending| {
-            let whose = [pending.id.into(), Reply::Bulk(group.name(pending.consumer))];
-            Reply::Array(whose.into_iter().chain(given(pending)).collect())
+    fn full_group_info(&self, stream: &Stream, name: &Bytes, group: &Group, count: u64) -> Reply {
+        let delivery = |pending: Pending| {
+            [self.unix_reply(pending.delivered_at), integer_reply(pending.deliveries)]
+        };
+        let pending = group.pending(StreamId::MIN).take(count_limit(count)).map(|pending| {
+            let head = [pending.id.into(), Reply::Bulk(group.name(pending.consumer))];
+            Reply::Array(head.into_iter().chain(delivery(pending)).collect())
         });
         let consumer = |consumer: &Consumer| {
-            let ids = consumer.pending(StreamId::MIN).take(most(count));
-            let own = ids.filter_map(|id| group.get(id)).map(|pending| {
+            let ids = consumer.pending(StreamId::MIN).take(count_limit(count));
+            let entries = ids.filter_map(|id| group.get(id)).map(|pending| {
                 let id = std::iter::once(pending.id.into());
-                Reply::Array(id.chain(given(pending)).collect())
+                Reply::Array(id.chain(delivery(pending)).collect())
             });
-            let active = consumer.active.map_or(Reply::Integer(-1), |at| self.unix(at));
-            facts([
+            let active = consumer.active.map_or(Reply::Integer(-1), |at| self.unix_reply(at));
+            info_map([
                 ("name", Reply::Bulk(consumer.name.clone())),
-                ("seen-time", self.unix(consumer.seen)),
+                ("seen-time", self.unix_reply(consumer.seen)),
                 ("active-time", active),
                 ("pel-count", Reply::count(consumer.len())),
-                ("pending", Reply::Array(own.collect())),
+                ("pending", Reply::Array(entries.collect())),
             ])
         };
-        facts([
+        info_map([
             ("name", Reply::Bulk(name.clone())),
             ("last-delivered-id", group.last.into()),
             ("entries-read", number_or_nil(group.read)),
@@ -118,7 +120,7 @@ impl Reader<'_> {
     pub(crate) fn group_infos(&self, key: &Bytes) -> Result<Reply, Error> {
         let stream = self.collection::<Stream>(key)?.ok_or(Error::NoSuchKey)?;
         let groups = stream.groups.iter().map(|(name, group)| {
-            facts([
+            info_map([
                 ("name", Reply::Bulk(name.clone())),
                 ("consumers", Reply::count(group.consumers().len())),
                 ("pending", Reply::count(group.len())),
@@ -134,7 +136,7 @@ impl Reader<'_> {
         let now = self.clocks().steady;
         let consumers = group.consumers().map(|(_, consumer)| {
             let inactive = consumer.active.map_or(-1, |at| millis(now.since(at)));
-            facts([
+            info_map([
                 ("name", Reply::Bulk(consumer.name.clone())),
                 ("pending", Reply::count(consumer.len())),
                 ("idle", Reply::Integer(millis(now.since(consumer.seen)))),

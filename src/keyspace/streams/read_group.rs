@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 
-use super::entries::{Stream, Walk};
+use super::entries::{EntryIter, Stream};
 use super::group::{Group, Pending};
 use super::lag::History;
-use super::stream::most;
-use super::stream_group::{Asked, no_group};
+use super::stream::count_limit;
+use super::stream_group::{NoGroupKind, no_group};
 use crate::command::stream_group::GroupRead;
 use crate::command::{Error, Level, Reply, StreamId};
 use crate::ids::WaitId;
@@ -19,7 +19,7 @@ use crate::time::Timestamp;
 
 impl Reader<'_> {
     /// Tells whether a consumer that waits would get something, or an error.
-    pub(crate) fn has_news(&self, read: &GroupRead) -> bool {
+    pub(crate) fn can_serve(&self, read: &GroupRead) -> bool {
         read.keys.iter().zip(&read.after).any(|(key, after)| {
             let Ok(Some(stream)) = self.collection::<Stream>(key) else { return true };
             let group = stream.groups.get(&read.group);
@@ -30,9 +30,9 @@ impl Reader<'_> {
 }
 
 /// The number of a consumer, and whether it was let in only now.
-pub(crate) fn enter(group: &mut Group, name: &Bytes, now: Timestamp) -> (u64, bool) {
+pub(crate) fn touch_consumer(group: &mut Group, name: &Bytes, now: Timestamp) -> (u64, bool) {
     match group.consumer(name).map(|(number, _)| number) {
-        None => (group.enter(name.clone(), now), true),
+        None => (group.add_consumer(name.clone(), now), true),
         Some(number) => {
             if let Some(consumer) = group.consumer_mut(number) {
                 consumer.seen = now;
@@ -51,23 +51,23 @@ impl Writer<'_> {
     /// Gives a consumer what it asks for; none if there is nothing.
     pub(crate) fn group_read(&mut self, read: &GroupRead) -> Result<Option<Reply>, Error> {
         for key in &read.keys {
-            let found = self.reader().group(key, &read.group)?;
-            found.ok_or_else(|| no_group(Asked::Read, key, &read.group))?;
+            let group = self.reader().group(key, &read.group)?;
+            group.ok_or_else(|| no_group(NoGroupKind::Read, key, &read.group))?;
         }
         self.check_group_read(read)?;
         let (now, level) = (self.keyspace.now, self.keyspace.level);
         let mut streams = Vec::new();
         for (key, after) in read.keys.iter().zip(&read.after) {
-            let got = self.with_group(key, &read.group, |stream, group| {
-                let (consumer, is_new) = enter(group, &read.consumer, now);
+            let result = self.with_group(key, &read.group, |stream, group| {
+                let (consumer, is_new) = touch_consumer(group, &read.consumer, now);
                 let entries = match after {
-                    Some(after) => Some(read_again(stream, group, consumer, *after, read, now)),
-                    None => read_news(stream, group, consumer, read, now, level),
+                    Some(after) => Some(read_pending(stream, group, consumer, *after, read, now)),
+                    None => read_new(stream, group, consumer, read, now, level),
                 };
                 (entries, is_new)
             })?;
-            let (entries, is_new) = got.unwrap_or_default();
-            self.note_entered(key, is_new);
+            let (entries, is_new) = result.unwrap_or_default();
+            self.notify_new_consumer(key, is_new);
             if let Some(entries) = entries {
                 streams.extend([Reply::Bulk(key.clone()), Reply::Array(entries)]);
             }
@@ -81,13 +81,13 @@ impl Keyspace {
     /// are told.
     pub(in crate::keyspace) fn serve_readers(
         &mut self,
-        place: &WaitKey,
+        key: &WaitKey,
         served: &mut Vec<(WaitId, Reply)>,
     ) {
-        for id in self.waits.group_readers(place) {
-            let reader = Reader { keyspace: self, database: place.0, at: self.now, notes: None };
-            let read = self.waits.group_read(id).filter(|read| reader.has_news(read)).cloned();
-            let reply = read.map(|read| self.writer(place.0).group_read(&read));
+        for id in self.waits.group_readers(key) {
+            let reader = Reader { keyspace: self, database: key.0, at: self.now, context: None };
+            let read = self.waits.group_read(id).filter(|read| reader.can_serve(read)).cloned();
+            let reply = read.map(|read| self.writer(key.0).group_read(&read));
             let reply = reply.and_then(|reply| reply.unwrap_or_else(|error| Some(error.into())));
             if let Some(reply) = reply {
                 self.waits.remove(id);
@@ -98,7 +98,7 @@ impl Keyspace {
 }
 
 /// What no consumer of the group has got yet; none if there is nothing.
-fn read_news(
+fn read_new(
     stream: &Stream,
     group: &mut Group,
     consumer: u64,
@@ -108,11 +108,11 @@ fn read_news(
 ) -> Option<Vec<Reply>> {
     let start = group.last.next().filter(|start| *start <= stream.last)?;
     let history = History::of(stream, level);
-    let walk = Walk::new(stream, start, StreamId::MAX, false).take(most(read.count));
+    let walk = EntryIter::new(stream, start, StreamId::MAX, false).take(count_limit(read.count));
     let entries = walk.map(|(id, entry)| {
         history.advance(group, id);
         if !read.no_ack {
-            group.put(Pending { id, consumer, given: now, deliveries: 1 });
+            group.put(Pending { id, consumer, delivered_at: now, deliveries: 1 });
         }
         entry
     });
@@ -127,7 +127,7 @@ fn read_news(
 }
 
 /// What the consumer has got and not acknowledged, behind an ID.
-fn read_again(
+fn read_pending(
     stream: &Stream,
     group: &mut Group,
     consumer: u64,
@@ -135,9 +135,10 @@ fn read_again(
     read: &GroupRead,
     now: Timestamp,
 ) -> Vec<Reply> {
-    let own = group.consumer_mut(consumer).zip(after.next());
-    let own = own.map(|(consumer, start)| consumer.pending(start).take(most(read.count)).collect());
-    let ids: Vec<StreamId> = own.unwrap_or_default();
+    let ids = group.consumer_mut(consumer).zip(after.next());
+    let ids = ids
+        .map(|(consumer, start)| consumer.pending(start).take(count_limit(read.count)).collect());
+    let ids: Vec<StreamId> = ids.unwrap_or_default();
     let entry = |id: StreamId| {
         let Some(entry) = stream.get(id) else {
             // It is pending, though the stream does not have it any more.
@@ -145,7 +146,7 @@ fn read_again(
         };
         if let Some(pending) = group.get(id) {
             let deliveries = pending.deliveries.saturating_add(1);
-            group.put(Pending { given: now, deliveries, ..pending });
+            group.put(Pending { delivered_at: now, deliveries, ..pending });
         }
         entry
     };

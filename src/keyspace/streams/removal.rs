@@ -10,7 +10,7 @@ use super::entries::Stream;
 use crate::command::removal::{References, Removal};
 use crate::command::{Error, Reply, StreamId};
 use crate::keyspace::What;
-use crate::keyspace::records::access::{Change, Missing, Writer};
+use crate::keyspace::records::access::{Change, IfMissing, Writer};
 
 /// What the reply says about one ID.
 const NOT_FOUND: Reply = Reply::Integer(-1);
@@ -21,7 +21,7 @@ impl Writer<'_> {
     pub(super) fn stream_remove(&mut self, removal: &Removal) -> Result<Reply, Error> {
         let Removal { key, ids, .. } = removal;
         let what = Some(What::DeleteEntries);
-        let replies = self.edit(key, Missing::Leave, what, |stream: &mut Stream| {
+        let replies = self.edit(key, IfMissing::Skip, what, |stream: &mut Stream| {
             let before = stream.len();
             let replies: Vec<_> = ids.iter().map(|id| remove(stream, removal, *id)).collect();
             Ok((replies, Change::when(stream.len() < before)))
@@ -48,11 +48,11 @@ fn remove(stream: &mut Stream, removal: &Removal, id: StreamId) -> Reply {
             }
         }
     }
-    let was_there = stream.remove(id);
-    if was_there {
+    let existed = stream.remove(id);
+    if existed {
         stream.deleted = stream.deleted.max(id);
     }
-    if was_there || removal.group.is_some() { REMOVED } else { NOT_FOUND }
+    if existed || removal.group.is_some() { REMOVED } else { NOT_FOUND }
 }
 
 /// Acknowledges an entry for a group; tells whether it was pending.

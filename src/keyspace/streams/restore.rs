@@ -25,44 +25,44 @@ pub(crate) struct StreamParts {
 impl StreamParts {
     /// Takes the next item; gives back what belongs to no stream.
     pub(crate) fn add(&mut self, item: Item) -> Result<Option<Item>, &'static str> {
-        let is_sound = match (self.consumer, item) {
+        let is_valid = match (self.consumer, item) {
             (_, Item::History { last, deleted, added }) => {
                 (self.stream.last, self.stream.deleted, self.stream.added) = (last, deleted, added);
                 !std::mem::replace(&mut self.has_history, true)
             }
             (_, Item::Block { first, added, bytes }) => {
-                let block = Block::checked(first, added, bytes.into());
+                let block = Block::from_snapshot(first, added, bytes.into());
                 let is_first = self.group.is_none() && self.stream.groups.is_empty();
                 is_first && block.is_some_and(|block| self.stream.push_block(block))
             }
             (_, Item::Group { name, last, read }) => {
-                let is_new = self.close() && !self.stream.groups.contains_key(&name);
+                let is_new = self.finish_group() && !self.stream.groups.contains_key(&name);
                 self.group = Some((name, Group::new(last, read)));
                 is_new
             }
             (_, Item::Consumer { name, seen, active }) => {
                 let (_, group) = self.group.as_mut().ok_or("holds a consumer of no group")?;
                 let is_new = group.consumer(&name).is_none();
-                let number = group.enter(name, seen);
+                let number = group.add_consumer(name, seen);
                 if let Some(consumer) = group.consumer_mut(number) {
                     consumer.active = active;
                 }
                 self.consumer = Some(number);
                 is_new
             }
-            (Some(consumer), Item::Pending { id, given, deliveries }) => {
+            (Some(consumer), Item::Pending { id, given: delivered_at, deliveries }) => {
                 let (_, group) = self.group.as_mut().ok_or("holds an entry of no group")?;
                 let is_new = group.get(id).is_none();
-                group.put(Pending { id, consumer, given, deliveries });
+                group.put(Pending { id, consumer, delivered_at, deliveries });
                 is_new
             }
             (_, item) => return Ok(Some(item)),
         };
-        if is_sound { Ok(None) } else { Err("holds a part of a stream twice or out of order") }
+        if is_valid { Ok(None) } else { Err("holds a part of a stream twice or out of order") }
     }
 
     /// Gives the stream its last group. Tells that this went well.
-    fn close(&mut self) -> bool {
+    fn finish_group(&mut self) -> bool {
         self.consumer = None;
         if let Some((name, group)) = self.group.take() {
             self.stream.groups.insert(name, Arc::new(group));
@@ -72,8 +72,8 @@ impl StreamParts {
 
     /// The stream, if all of it is there.
     pub(crate) fn into_value(mut self) -> Option<Value> {
-        self.close();
-        let is_whole = self.stream.last_id().is_none_or(|last| last <= self.stream.last);
-        (self.has_history && is_whole).then(|| self.stream.into_value())
+        self.finish_group();
+        let is_valid = self.stream.last_id().is_none_or(|last| last <= self.stream.last);
+        (self.has_history && is_valid).then(|| self.stream.into_value())
     }
 }

@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 
-use super::entries::{Stream, Walk};
+use super::entries::{EntryIter, Stream};
 use crate::command::stream::{After, Trim};
 use crate::command::stream_id::NewId;
 use crate::command::{Command, Error, Operation, Reply, StreamCommand, StreamId};
-use crate::keyspace::answer::Gathering;
-use crate::keyspace::records::access::{Change, Missing, Reader, Writer};
+use crate::keyspace::answer::LazyReply;
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 use crate::keyspace::records::value::Collection as _;
 use crate::keyspace::{Keyspace, What};
 
@@ -19,7 +19,8 @@ impl Keyspace {
     pub fn fix_last_ids(&self, operation: &mut Operation) {
         let Operation { database, command, .. } = operation;
         if let Command::Stream(StreamCommand::Read { streams, .. }) = command {
-            let reader = Reader { keyspace: self, database: *database, at: self.now, notes: None };
+            let reader =
+                Reader { keyspace: self, database: *database, at: self.now, context: None };
             for (key, after) in streams.iter_mut().filter(|(_, after)| *after == After::Last) {
                 let stream = reader.collection::<Stream>(key).ok().flatten();
                 *after = After::Id(stream.map_or(StreamId::MIN, |stream| stream.last));
@@ -35,8 +36,8 @@ impl Reader<'_> {
                 Ok(Reply::count(self.collection::<Stream>(key)?.map_or(0, Stream::len)))
             }
             StreamCommand::Range { .. } | StreamCommand::Read { .. } => {
-                let gathering = self.gather_stream(command);
-                Ok(gathering.expect("these are gathered")?.reply())
+                let lazy = self.lazy_stream_reply(command);
+                Ok(lazy.expect("these are gathered")?.reply())
             }
             StreamCommand::Group(command) => self.stream_group(command),
             StreamCommand::Add { .. }
@@ -48,10 +49,10 @@ impl Reader<'_> {
     }
 
     /// The answer to a command with as many entries as the client likes.
-    pub(crate) fn gather_stream(
+    pub(crate) fn lazy_stream_reply(
         &self,
         command: &StreamCommand,
-    ) -> Option<Result<Gathering, Error>> {
+    ) -> Option<Result<LazyReply, Error>> {
         if let StreamCommand::Range { key, start, end, is_reversed, count } = command {
             Some(self.stream_range(key, (*start, *end), *is_reversed, *count))
         } else if let StreamCommand::Read { streams, count, .. } = command {
@@ -67,17 +68,18 @@ impl Reader<'_> {
         (start, end): (StreamId, StreamId),
         is_reversed: bool,
         count: Option<u64>,
-    ) -> Result<Gathering, Error> {
+    ) -> Result<LazyReply, Error> {
         let stream = self.shared::<Stream>(key)?;
         if stream.is_some() && count == Some(0) {
-            return Ok(Gathering::new(|_| Reply::NilArray, std::iter::empty()));
+            return Ok(LazyReply::new(|_| Reply::NilArray, std::iter::empty()));
         }
         let stream = stream.cloned().unwrap_or_default();
-        let walk = Walk::new(stream, start, end, is_reversed).take(most(count.unwrap_or(0)));
-        Ok(Gathering::new(Reply::Array, walk.map(|(_, entry)| Some(entry))))
+        let walk =
+            EntryIter::new(stream, start, end, is_reversed).take(count_limit(count.unwrap_or(0)));
+        Ok(LazyReply::new(Reply::Array, walk.map(|(_, entry)| Some(entry))))
     }
 
-    fn stream_read(&self, streams: &[(Bytes, After)], count: u64) -> Result<Gathering, Error> {
+    fn stream_read(&self, streams: &[(Bytes, After)], count: u64) -> Result<LazyReply, Error> {
         let mut walks = Vec::new();
         for (key, after) in streams {
             let Some(stream) = self.shared::<Stream>(key)? else { continue };
@@ -87,25 +89,25 @@ impl Reader<'_> {
                 After::AllButNewest => stream.last_id(),
             };
             if let Some(start) = start {
-                let walk = Walk::new(stream.clone(), start, StreamId::MAX, false);
-                walks.push((walk.take(most(count)), key.clone()));
+                let walk = EntryIter::new(stream.clone(), start, StreamId::MAX, false);
+                walks.push((walk.take(count_limit(count)), key.clone()));
             }
         }
         // The key stands behind its entries.
         let parts = walks.into_iter().flat_map(|(walk, key)| {
             walk.map(|(_, entry)| Some(entry)).chain(std::iter::once(Some(Reply::Bulk(key))))
         });
-        Ok(Gathering::new(by_key, parts))
+        Ok(LazyReply::new(group_by_key, parts))
     }
 }
 
 /// How many entries a client wants; 0 stands for all.
-pub(crate) fn most(count: u64) -> usize {
+pub(crate) fn count_limit(count: u64) -> usize {
     usize::try_from(count).ok().filter(|count| *count > 0).unwrap_or(usize::MAX)
 }
 
 /// The reply made of entries, each key behind its own.
-fn by_key(parts: Vec<Reply>) -> Reply {
+fn group_by_key(parts: Vec<Reply>) -> Reply {
     let (mut streams, mut entries) = (Vec::new(), Vec::new());
     for part in parts {
         if !matches!(part, Reply::Bulk(_)) {
@@ -121,22 +123,22 @@ impl Writer<'_> {
     pub(crate) fn stream(&mut self, command: &StreamCommand) -> Result<Reply, Error> {
         match command {
             StreamCommand::Add { key, id, fields, trim, only_existing } => {
-                let missing = if *only_existing { Missing::Leave } else { Missing::Create };
+                let missing = if *only_existing { IfMissing::Skip } else { IfMissing::Create };
                 self.stream_add(key, *id, fields, *trim, missing)
             }
             StreamCommand::Delete { key, ids } => self.stream_delete(key, ids),
             StreamCommand::Remove(removal) => self.stream_remove(removal),
             StreamCommand::Trim { key, trim } => {
-                let trimmed = self.edit(key, Missing::Leave, None, |stream: &mut Stream| {
+                let trimmed = self.edit(key, IfMissing::Skip, None, |stream: &mut Stream| {
                     let (count, freed) = stream.trim(*trim);
                     Ok(((count, freed), Change::when(count > 0)))
                 })?;
                 let (count, freed) = trimmed.unwrap_or_default();
-                self.note_trim(key, count, freed);
+                self.finish_trim(key, count, freed);
                 Ok(Reply::count(count))
             }
             StreamCommand::SetId { key, last, added, deleted } => {
-                let set = self.edit(key, Missing::Leave, Some(What::SetStreamId), |stream| {
+                let set = self.edit(key, IfMissing::Skip, Some(What::SetStreamId), |stream| {
                     set_id(stream, *last, *added, *deleted)?;
                     Ok(((), Change::Changed))
                 })?;
@@ -155,9 +157,9 @@ impl Writer<'_> {
         id: NewId,
         fields: &[(Bytes, Bytes)],
         trim: Option<Trim>,
-        missing: Missing,
+        missing: IfMissing,
     ) -> Result<Reply, Error> {
-        let (_, now) = self.clocks().both();
+        let (_, now) = self.clocks().steady_and_unix();
         let added = self.edit(key, missing, None, |stream: &mut Stream| {
             let id = next_id(stream.last, id, now.as_millis())?;
             stream.push(id, fields);
@@ -165,22 +167,22 @@ impl Writer<'_> {
             Ok(((id, trimmed), Change::Changed))
         })?;
         let Some((id, trimmed)) = added else { return Ok(Reply::Nil) };
-        self.note(key, What::AddEntry);
+        self.notify(key, What::AddEntry);
         if let Some((count, freed)) = trimmed {
-            self.note_trim(key, count, freed);
+            self.finish_trim(key, count, freed);
         }
         self.keyspace.waits.mark_ready(self.database, key);
-        self.keyspace.grown.note(self.database, key);
+        self.keyspace.grown_streams.insert(self.database, key);
         Ok(id.into())
     }
 
     fn stream_delete(&mut self, key: &Bytes, ids: &[StreamId]) -> Result<Reply, Error> {
-        let there = self.reader().collection::<Stream>(key)?;
-        if !there.is_some_and(|stream| ids.iter().any(|id| stream.contains(*id))) {
+        let existing = self.reader().collection::<Stream>(key)?;
+        if !existing.is_some_and(|stream| ids.iter().any(|id| stream.contains(*id))) {
             return Ok(Reply::Integer(0));
         }
         let what = Some(What::DeleteEntries);
-        let deleted = self.edit(key, Missing::Leave, what, |stream: &mut Stream| {
+        let deleted = self.edit(key, IfMissing::Skip, what, |stream: &mut Stream| {
             let mut count = 0;
             for id in ids {
                 if stream.remove(*id) {
@@ -193,25 +195,25 @@ impl Writer<'_> {
         Ok(Reply::count(deleted.unwrap_or(0)))
     }
 
-    fn note_trim(&mut self, key: &Bytes, count: usize, freed: Option<Stream>) {
+    fn finish_trim(&mut self, key: &Bytes, count: usize, freed: Option<Stream>) {
         if count > 0 {
-            self.note(key, What::TrimEntries);
+            self.notify(key, What::TrimEntries);
         }
         if let Some(freed) = freed {
-            self.keyspace.removed.value(freed.into_value());
+            self.keyspace.removed.add_value(freed.into_value());
         }
     }
 }
 
 /// The ID of an entry that is added behind the last one, at some time.
 fn next_id(last: StreamId, id: NewId, now: u64) -> Result<StreamId, Error> {
-    let behind = last.next().ok_or(Error::text(
+    let next = last.next().ok_or(Error::text(
         "ERR The stream has exhausted the last possible ID, unable to add more items",
     ))?;
     let id = match id {
-        NewId::Next => behind.max(StreamId { millis: now, number: 0 }),
+        NewId::Next => next.max(StreamId { millis: now, number: 0 }),
         // The next number would lie in the next millisecond.
-        NewId::Within(millis) if last.millis == millis && behind.millis == millis => behind,
+        NewId::Within(millis) if last.millis == millis && next.millis == millis => next,
         NewId::Within(millis) => StreamId { millis, number: 0 },
         NewId::Exactly(id) => id,
     };
@@ -229,7 +231,7 @@ fn set_id(
     added: Option<u64>,
     deleted: Option<StreamId>,
 ) -> Result<(), Error> {
-    let refused = if last < stream.deleted {
+    let error = if last < stream.deleted {
         Some("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
     } else if stream.last_id().is_some_and(|top| last < top) {
         Some("ERR The ID specified in XSETID is smaller than the target stream top item")
@@ -238,7 +240,7 @@ fn set_id(
     } else {
         None
     };
-    if let Some(text) = refused {
+    if let Some(text) = error {
         return Err(Error::text(text));
     }
     stream.last = last;

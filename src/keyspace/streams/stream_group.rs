@@ -9,31 +9,33 @@ use bytes::Bytes;
 
 use super::entries::Stream;
 use super::group::Group;
-use super::info::{help, millis, number_of};
+use super::info::{help, integer_reply, millis};
 use crate::command::stream::After;
 use crate::command::stream_group::PendingQuery;
 use crate::command::{Error, GroupCommand, Reply, StreamId};
 use crate::keyspace::What;
-use crate::keyspace::records::access::{Change, Missing, Reader, Writer};
+use crate::keyspace::records::access::{Change, IfMissing, Reader, Writer};
 use crate::time::Timestamp;
 
 /// What an error says about a group that is not there.
 #[derive(Clone, Copy)]
-pub(crate) enum Asked {
+pub(crate) enum NoGroupKind {
     Read,
     Entries,
     Group,
 }
 
-pub(crate) fn no_group(asked: Asked, key: &[u8], group: &[u8]) -> Error {
-    let shown = |text: &[u8]| String::from_utf8_lossy(text).replace(['\r', '\n'], " ");
-    let (key, group) = (shown(key), shown(group));
-    let text = match asked {
-        Asked::Read => format!(
+pub(crate) fn no_group(kind: NoGroupKind, key: &[u8], group: &[u8]) -> Error {
+    let sanitize = |text: &[u8]| String::from_utf8_lossy(text).replace(['\r', '\n'], " ");
+    let (key, group) = (sanitize(key), sanitize(group));
+    let text = match kind {
+        NoGroupKind::Read => format!(
             "NOGROUP No such key '{key}' or consumer group '{group}' in XREADGROUP with GROUP option"
         ),
-        Asked::Entries => format!("NOGROUP No such key '{key}' or consumer group '{group}'"),
-        Asked::Group => format!("NOGROUP No such consumer group '{group}' for key name '{key}'"),
+        NoGroupKind::Entries => format!("NOGROUP No such key '{key}' or consumer group '{group}'"),
+        NoGroupKind::Group => {
+            format!("NOGROUP No such consumer group '{group}' for key name '{key}'")
+        }
     };
     Error::Text(text.into())
 }
@@ -48,20 +50,21 @@ impl<'a> Reader<'a> {
     pub(crate) fn stream_group(&self, command: &GroupCommand) -> Result<Reply, Error> {
         match command {
             GroupCommand::Pending { key, group, query } => {
-                let found = self.group(key, group)?;
-                let found = found.ok_or_else(|| no_group(Asked::Entries, key, group))?;
+                let existing = self.group(key, group)?;
+                let existing =
+                    existing.ok_or_else(|| no_group(NoGroupKind::Entries, key, group))?;
                 Ok(query.as_ref().map_or_else(
-                    || summary(found),
-                    |query| details(found, query, self.clocks().steady),
+                    || pending_summary(existing),
+                    |query| pending_details(existing, query, self.clocks().steady),
                 ))
             }
             GroupCommand::Stream { key, full } => self.stream_info(key, *full),
             GroupCommand::Groups { key } => self.group_infos(key),
             GroupCommand::Consumers { key, group } => {
                 self.collection::<Stream>(key)?.ok_or(Error::NoSuchKey)?;
-                let found = self.group(key, group)?;
-                let found = found.ok_or_else(|| no_group(Asked::Group, key, group))?;
-                Ok(self.consumer_infos(found))
+                let existing = self.group(key, group)?;
+                let existing = existing.ok_or_else(|| no_group(NoGroupKind::Group, key, group))?;
+                Ok(self.consumer_infos(existing))
             }
             GroupCommand::Help { is_info } => Ok(help(*is_info)),
             GroupCommand::Read(_)
@@ -85,7 +88,7 @@ impl<'a> Reader<'a> {
 }
 
 /// How many entries are pending, the first and the last of them, and how many each consumer has.
-fn summary(group: &Group) -> Reply {
+fn pending_summary(group: &Group) -> Reply {
     let ends = group.pending(StreamId::MIN).next().zip(group.last_pending());
     let Some((first, last)) = ends else {
         return Reply::Array(vec![Reply::Integer(0), Reply::Nil, Reply::Nil, Reply::NilArray]);
@@ -99,38 +102,39 @@ fn summary(group: &Group) -> Reply {
     Reply::Array(vec![Reply::count(group.len()), first.id.into(), last.id.into(), consumers])
 }
 
-fn details(group: &Group, query: &PendingQuery, now: Timestamp) -> Reply {
+fn pending_details(group: &Group, query: &PendingQuery, now: Timestamp) -> Reply {
     let PendingQuery { idle_min, start, end, count, consumer } = query;
     let number = match consumer.as_ref().map(|name| group.consumer(name)) {
         Some(None) => return Reply::Array(Vec::new()),
         Some(Some((number, _))) => Some(number),
         None => None,
     };
-    let own = number.and_then(|_| Some(group.consumer(consumer.as_ref()?)?.1.pending(*start)));
-    let own = own.into_iter().flatten().filter_map(|id| group.get(id));
+    let of_consumer =
+        number.and_then(|_| Some(group.consumer(consumer.as_ref()?)?.1.pending(*start)));
+    let of_consumer = of_consumer.into_iter().flatten().filter_map(|id| group.get(id));
     let all = number.is_none().then(|| group.pending(*start)).into_iter().flatten();
-    let told = own.chain(all).take_while(|pending| pending.id <= *end);
-    let told = told.filter(|pending| now.since(pending.given) >= *idle_min);
-    let told = told.take(usize::try_from(*count).unwrap_or(usize::MAX)).map(|pending| {
+    let entries = of_consumer.chain(all).take_while(|pending| pending.id <= *end);
+    let entries = entries.filter(|pending| now.since(pending.delivered_at) >= *idle_min);
+    let entries = entries.take(usize::try_from(*count).unwrap_or(usize::MAX)).map(|pending| {
         Reply::Array(vec![
             pending.id.into(),
             Reply::Bulk(group.name(pending.consumer)),
-            Reply::Integer(millis(now.since(pending.given))),
-            number_of(pending.deliveries),
+            Reply::Integer(millis(now.since(pending.delivered_at))),
+            integer_reply(pending.deliveries),
         ])
     });
-    Reply::Array(told.collect())
+    Reply::Array(entries.collect())
 }
 
 impl Writer<'_> {
     pub(crate) fn stream_group(&mut self, command: &GroupCommand) -> Result<Reply, Error> {
         match command {
             GroupCommand::Read(read) => {
-                let got = self.group_read(read)?;
+                let reply = self.group_read(read)?;
                 self.bind_reader(read);
-                Ok(got.unwrap_or(Reply::NilArray))
+                Ok(reply.unwrap_or(Reply::NilArray))
             }
-            GroupCommand::Acknowledge { key, group, ids } => self.group_done(key, group, ids),
+            GroupCommand::Acknowledge { key, group, ids } => self.group_ack(key, group, ids),
             GroupCommand::Claim { .. } | GroupCommand::ClaimNext { .. } => {
                 self.stream_claim(command)
             }
@@ -143,8 +147,8 @@ impl Writer<'_> {
                     group.last = id_of(*after, stream);
                     group.read = *read;
                 })?;
-                set.ok_or_else(|| no_group(Asked::Group, key, group))?;
-                self.note(key, What::SetGroupId);
+                set.ok_or_else(|| no_group(NoGroupKind::Group, key, group))?;
+                self.notify(key, What::SetGroupId);
                 Ok(Reply::Ok)
             }
             GroupCommand::Destroy { key, group } => self.group_destroy(key, group),
@@ -154,23 +158,24 @@ impl Writer<'_> {
                 let is_new = self.with_group(key, group, |_, group| {
                     let is_new = group.consumer(consumer).is_none();
                     if is_new {
-                        group.enter(consumer.clone(), now);
+                        group.add_consumer(consumer.clone(), now);
                     }
                     is_new
                 })?;
-                let is_new = is_new.ok_or_else(|| no_group(Asked::Group, key, group))?;
-                self.note_entered(key, is_new);
+                let is_new = is_new.ok_or_else(|| no_group(NoGroupKind::Group, key, group))?;
+                self.notify_new_consumer(key, is_new);
                 Ok(Reply::flag(is_new))
             }
             GroupCommand::DeleteConsumer { key, group, consumer } => {
                 self.reader().collection::<Stream>(key)?.ok_or_else(no_stream)?;
-                let expelled = self.with_group(key, group, |_, group| group.expel(consumer))?;
-                let expelled = expelled.ok_or_else(|| no_group(Asked::Group, key, group))?;
-                if expelled.is_some() {
+                let removed =
+                    self.with_group(key, group, |_, group| group.remove_consumer(consumer))?;
+                let removed = removed.ok_or_else(|| no_group(NoGroupKind::Group, key, group))?;
+                if removed.is_some() {
                     self.unbind_consumers(key, group, std::slice::from_ref(consumer));
-                    self.note(key, What::DeleteConsumer);
+                    self.notify(key, What::DeleteConsumer);
                 }
-                Ok(Reply::count(expelled.unwrap_or(0)))
+                Ok(Reply::count(removed.unwrap_or(0)))
             }
             GroupCommand::Pending { .. }
             | GroupCommand::Stream { .. }
@@ -190,7 +195,7 @@ impl Writer<'_> {
         if self.reader().group(key, name)?.is_none() {
             return Ok(None);
         }
-        self.edit(key, Missing::Leave, None, |stream: &mut Stream| {
+        self.edit(key, IfMissing::Skip, None, |stream: &mut Stream| {
             // It stands beside the stream while both are looked at.
             let mut group = stream.groups.remove(name).unwrap_or_default();
             let result = change(stream, Arc::make_mut(&mut group));
@@ -199,21 +204,21 @@ impl Writer<'_> {
         })
     }
 
-    pub(crate) fn note_entered(&mut self, key: &Bytes, is_new: bool) {
+    pub(crate) fn notify_new_consumer(&mut self, key: &Bytes, is_new: bool) {
         if is_new {
-            self.note(key, What::CreateConsumer);
+            self.notify(key, What::CreateConsumer);
         }
     }
 
-    fn group_done(&mut self, key: &Bytes, group: &Bytes, ids: &[StreamId]) -> Result<Reply, Error> {
-        let found = self.reader().group(key, group)?;
-        if !found.is_some_and(|group| ids.iter().any(|id| group.get(*id).is_some())) {
+    fn group_ack(&mut self, key: &Bytes, group: &Bytes, ids: &[StreamId]) -> Result<Reply, Error> {
+        let existing = self.reader().group(key, group)?;
+        if !existing.is_some_and(|group| ids.iter().any(|id| group.get(*id).is_some())) {
             return Ok(Reply::Integer(0));
         }
-        let done = self.with_group(key, group, |_, group| {
+        let acked = self.with_group(key, group, |_, group| {
             ids.iter().filter(|id| group.remove(**id)).count()
         })?;
-        Ok(Reply::count(done.unwrap_or(0)))
+        Ok(Reply::count(acked.unwrap_or(0)))
     }
 
     fn group_create(
@@ -227,14 +232,14 @@ impl Writer<'_> {
         if self.reader().group(key, name)?.is_some() {
             return Err(Error::text("BUSYGROUP Consumer Group name already exists"));
         }
-        let missing = if make_stream { Missing::Create } else { Missing::Leave };
-        let made = self.edit(key, missing, None, |stream: &mut Stream| {
+        let missing = if make_stream { IfMissing::Create } else { IfMissing::Skip };
+        let created = self.edit(key, missing, None, |stream: &mut Stream| {
             let group = Group::new(id_of(after, stream), read);
             stream.groups.insert(name.clone(), Arc::new(group));
             Ok(((), Change::Unchanged))
         })?;
-        made.ok_or_else(no_stream)?;
-        self.note(key, What::CreateGroup);
+        created.ok_or_else(no_stream)?;
+        self.notify(key, What::CreateGroup);
         Ok(Reply::Ok)
     }
 
@@ -243,14 +248,14 @@ impl Writer<'_> {
         if self.reader().group(key, name)?.is_none() {
             return Ok(Reply::Integer(0));
         }
-        let group = self.edit(key, Missing::Leave, None, |stream: &mut Stream| {
+        let group = self.edit(key, IfMissing::Skip, None, |stream: &mut Stream| {
             Ok((stream.groups.remove(name), Change::Unchanged))
         })?;
-        if let Some(group) = group.flatten().filter(|_| !self.is_plain()) {
+        if let Some(group) = group.flatten().filter(|_| !self.can_skip_stakes()) {
             let names: Vec<_> = group.consumers().map(|(_, one)| one.name.clone()).collect();
             self.unbind_consumers(key, name, &names);
         }
-        self.note(key, What::DestroyGroup);
+        self.notify(key, What::DestroyGroup);
         // Its consumers that wait are told.
         self.keyspace.waits.mark_ready(self.database, key);
         Ok(Reply::Integer(1))

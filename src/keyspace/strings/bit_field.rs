@@ -6,10 +6,10 @@ use crate::command::Reply;
 use crate::command::bits::{BitField, FieldStep, Overflow};
 
 /// How many bytes the bits of a number can lie in: 64 bits that begin within a byte.
-const WINDOW: usize = 9;
+const WINDOW_BYTES: usize = 9;
 
 /// A number to be written.
-pub(crate) type Written = (BitField, i128);
+pub(crate) type FieldWrite = (BitField, i128);
 
 /// How many bytes a string has at least that holds all bits of a number.
 pub(crate) fn length_for(field: BitField) -> u64 {
@@ -20,7 +20,7 @@ pub(crate) fn length_for(field: BitField) -> u64 {
 fn window(text: &[u8], field: BitField) -> (u128, u32) {
     let first = usize::try_from(field.offset / 8).unwrap_or(usize::MAX);
     let bytes = text.get(first..).unwrap_or_default().iter().copied().chain(std::iter::repeat(0));
-    let window = bytes.take(WINDOW).fold(0, |window, byte| (window << 8) | u128::from(byte));
+    let window = bytes.take(WINDOW_BYTES).fold(0, |window, byte| (window << 8) | u128::from(byte));
     let before = u32::try_from(field.offset % 8).unwrap_or(0);
     (window, 72 - before - u32::from(field.width))
 }
@@ -30,7 +30,7 @@ const fn mask(field: BitField) -> u128 {
 }
 
 /// The number that some bits are, with or without a sign.
-const fn number(bits: u128, field: BitField) -> i128 {
+const fn extend_bits(bits: u128, field: BitField) -> i128 {
     let unused = 128 - field.width as u32;
     if field.is_signed {
         (bits << unused).cast_signed() >> unused
@@ -42,24 +42,24 @@ const fn number(bits: u128, field: BitField) -> i128 {
 /// Reads a number.
 pub(crate) fn read(text: &[u8], field: BitField) -> i128 {
     let (window, shift) = window(text, field);
-    number(window >> shift, field)
+    extend_bits(window >> shift, field)
 }
 
 /// Writes a number of which so many bits as there are stay.
-pub(crate) fn write(text: &mut [u8], (field, number): Written) {
+pub(crate) fn write(text: &mut [u8], (field, number): FieldWrite) {
     let (window, shift) = window(text, field);
     let bits = (number.cast_unsigned() & mask(field)) << shift;
     let window = (window & !(mask(field) << shift)) | bits;
     let first = usize::try_from(field.offset / 8).unwrap_or(usize::MAX);
     let bytes = window.to_be_bytes();
-    let bytes = bytes.iter().skip(bytes.len() - WINDOW);
-    let places = text.get_mut(first..).unwrap_or_default().iter_mut();
-    places.zip(bytes).for_each(|(place, byte)| *place = *byte);
+    let bytes = bytes.iter().skip(bytes.len() - WINDOW_BYTES);
+    let target = text.get_mut(first..).unwrap_or_default().iter_mut();
+    target.zip(bytes).for_each(|(slot, byte)| *slot = *byte);
 }
 
 /// What one step of BITFIELD answers, and what it writes, if that is not there already.
-pub(crate) fn outcome(text: &[u8], step: &FieldStep) -> (Reply, Option<Written>) {
-    let (field, wanted, overflow, is_sum) = match *step {
+pub(crate) fn evaluate(text: &[u8], step: &FieldStep) -> (Reply, Option<FieldWrite>) {
+    let (field, target, overflow, is_sum) = match *step {
         FieldStep::Get(field) => return (reply(read(text, field)), None),
         // Without a sign, a negative number is a very large one.
         FieldStep::Set(field, value, overflow) => {
@@ -71,21 +71,21 @@ pub(crate) fn outcome(text: &[u8], step: &FieldStep) -> (Reply, Option<Written>)
             (field, read(text, field) + i128::from(amount), overflow, true)
         }
     };
-    let held = read(text, field);
-    let Some(new) = fitted(wanted, field, overflow) else {
+    let old = read(text, field);
+    let Some(new) = apply_overflow(target, field, overflow) else {
         return (Reply::Nil, None);
     };
-    (reply(if is_sum { new } else { held }), (new != held).then_some((field, new)))
+    (reply(if is_sum { new } else { old }), (new != old).then_some((field, new)))
 }
 
 /// The number that is written for one that may not fit.
-fn fitted(wanted: i128, field: BitField, overflow: Overflow) -> Option<i128> {
-    let most = (if field.is_signed { mask(field) >> 1 } else { mask(field) }).cast_signed();
-    let least = if field.is_signed { -most - 1 } else { 0 };
+fn apply_overflow(target: i128, field: BitField, overflow: Overflow) -> Option<i128> {
+    let max = (if field.is_signed { mask(field) >> 1 } else { mask(field) }).cast_signed();
+    let min = if field.is_signed { -max - 1 } else { 0 };
     match overflow {
-        _ if (least..=most).contains(&wanted) => Some(wanted),
-        Overflow::Wrap => Some(number(wanted.cast_unsigned(), field)),
-        Overflow::Saturate => Some(wanted.clamp(least, most)),
+        _ if (min..=max).contains(&target) => Some(target),
+        Overflow::Wrap => Some(extend_bits(target.cast_unsigned(), field)),
+        Overflow::Saturate => Some(target.clamp(min, max)),
         Overflow::Fail => None,
     }
 }
@@ -102,18 +102,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_number_is_read_as_it_was_written_and_its_neighbours_stay(
+        fn write_round_trips_and_leaves_other_bits_unchanged(
             mut text in prop::collection::vec(any::<u8>(), 10..20), offset in 0..80_u64, width in 1..=64_u8,
             is_signed: bool, value: i64,
         ) {
             let field = BitField { is_signed, width, offset };
             let before = text.clone();
-            let new = fitted(value.into(), field, Overflow::Wrap).unwrap();
+            let new = apply_overflow(value.into(), field, Overflow::Wrap).unwrap();
             write(&mut text, (field, new));
             let end = offset + u64::from(width);
-            for place in 0..text.len() as u64 * 8 {
-                let bit = BitField { is_signed: false, width: 1, offset: place };
-                if place < offset || place >= end {
+            for pos in 0..text.len() as u64 * 8 {
+                let bit = BitField { is_signed: false, width: 1, offset: pos };
+                if pos < offset || pos >= end {
                     prop_assert_eq!(read(&text, bit), read(&before, bit));
                 }
             }

@@ -4,17 +4,17 @@
 
 use bytes::Bytes;
 
-use super::bit_field::{length_for, outcome, read, write};
-use super::string::writable;
+use super::bit_field::{evaluate, length_for, read, write};
+use super::string::take_mut;
 use crate::command::bits::{BitField, BitOperation, FieldStep, Overflow, Part};
 use crate::command::{BitCommand, Error, Reply};
 use crate::keyspace::What;
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 use crate::keyspace::collections::text::Text;
 use crate::keyspace::records::access::{Reader, Writer};
 
 /// How many bytes are looked at as one element of an answer, and how much work that is.
-const PIECE: usize = 16 * 1024;
+const PIECE_LEN: usize = 16 * 1024;
 const PIECE_WEIGHT: usize = 128;
 
 impl Reader<'_> {
@@ -29,7 +29,7 @@ impl Reader<'_> {
             BitCommand::GetFields { key, fields } => {
                 let text = self.text(key)?.map_or(&b""[..], |text| text);
                 let steps = fields.iter().copied().map(FieldStep::Get);
-                Ok(Reply::Array(steps.map(|step| outcome(text, &step).0).collect()))
+                Ok(Reply::Array(steps.map(|step| evaluate(text, &step).0).collect()))
             }
             BitCommand::Set { .. } | BitCommand::Combine { .. } | BitCommand::Fields { .. } => {
                 unreachable!("a write does not reach the reader")
@@ -38,7 +38,7 @@ impl Reader<'_> {
     }
 
     /// The answer to a command that looks at a whole string.
-    pub(crate) fn gather_bits(&self, command: &BitCommand) -> Option<Result<Gathering, Error>> {
+    pub(crate) fn lazy_bits_reply(&self, command: &BitCommand) -> Option<Result<LazyReply, Error>> {
         if let BitCommand::Count { key, part } = command {
             Some(self.bits_count(key, *part))
         } else if let BitCommand::Find { key, bit, part } = command {
@@ -48,57 +48,57 @@ impl Reader<'_> {
         }
     }
 
-    fn bits_count(&self, key: &[u8], part: Option<Part>) -> Result<Gathering, Error> {
+    fn bits_count(&self, key: &[u8], part: Option<Part>) -> Result<LazyReply, Error> {
         let text = self.text(key)?.map(Text::bytes).unwrap_or_default();
         // Ends that are in the wrong order from the end of the string are nowhere, however short that is.
-        let is_nowhere =
+        let is_reversed =
             |part: &Part| part.start < 0 && part.end.is_some_and(|end| end < 0 && part.start > end);
-        let range = range(text.len(), part).filter(|_| !part.as_ref().is_some_and(is_nowhere));
+        let range = bit_range(text.len(), part).filter(|_| !part.as_ref().is_some_and(is_reversed));
         let counts = range.into_iter().flat_map(move |range| pieces(&text, range, false));
         let finish = |counts: Vec<Reply>| {
             let count = |count: &Reply| if let Reply::Integer(count) = count { *count } else { 0 };
             let counts = counts.iter().map(count);
             Reply::Integer(counts.fold(0, i64::saturating_add))
         };
-        let counts = counts.map(|(_, piece)| Some(Reply::Integer(ones(&piece))));
-        Ok(Gathering::new(finish, counts).weighing(PIECE_WEIGHT))
+        let counts = counts.map(|(_, piece)| Some(Reply::Integer(count_ones(&piece))));
+        Ok(LazyReply::new(finish, counts).with_weight(PIECE_WEIGHT))
     }
 
-    fn bits_find(&self, key: &[u8], bit: bool, part: Option<Part>) -> Result<Gathering, Error> {
-        let first = |mut found: Vec<Reply>| found.drain(..).next().unwrap_or(Reply::Nil);
+    fn bits_find(&self, key: &[u8], bit: bool, part: Option<Part>) -> Result<LazyReply, Error> {
+        let first = |mut results: Vec<Reply>| results.drain(..).next().unwrap_or(Reply::Nil);
         let Some(text) = self.text(key)?.map(Text::bytes) else {
-            let place = Some(Reply::Integer(if bit { -1 } else { 0 }));
-            return Ok(Gathering::new(first, std::iter::once(place)));
+            let pos = Some(Reply::Integer(if bit { -1 } else { 0 }));
+            return Ok(LazyReply::new(first, std::iter::once(pos)));
         };
-        let range = range(text.len(), part);
+        let range = bit_range(text.len(), part);
         let is_open = part.is_none_or(|part| part.end.is_none());
-        let none = match range {
+        let not_found = match range {
             // Behind the end of the string all are 0.
             Some(_) if is_open && !bit => Reply::count(text.len().saturating_mul(8)),
             _ => Reply::Integer(-1),
         };
         let mut pieces = range.map(|range| pieces(&text, range, !bit));
-        let found = std::iter::from_fn(move || {
+        let results = std::iter::from_fn(move || {
             let (start, piece) = pieces.as_mut()?.next()?;
-            let place = position(&piece, bit);
-            if place.is_some() {
+            let pos = position(&piece, bit);
+            if pos.is_some() {
                 pieces = None;
             }
-            Some(place.map(|place| Reply::count(start.saturating_mul(8).saturating_add(place))))
+            Some(pos.map(|pos| Reply::count(start.saturating_mul(8).saturating_add(pos))))
         });
-        let found = found.chain(std::iter::once(Some(none)));
-        Ok(Gathering::new(first, found).weighing(PIECE_WEIGHT))
+        let results = results.chain(std::iter::once(Some(not_found)));
+        Ok(LazyReply::new(first, results).with_weight(PIECE_WEIGHT))
     }
 }
 
 /// The first and the last bit that are meant of a string of so many bytes; none if no bit is. Source: Redis 7.2, `bitposCommand`.
-fn range(length: usize, part: Option<Part>) -> Option<(usize, usize)> {
+fn bit_range(length: usize, part: Option<Part>) -> Option<(usize, usize)> {
     let part = part.unwrap_or(Part { start: 0, end: None, in_bits: false });
     let unit = if part.in_bits { 1 } else { 8 };
     let total = i64::try_from(length.checked_mul(8 / unit)?).ok()?;
-    let place = |place: i64| if place < 0 { place.saturating_add(total).max(0) } else { place };
-    let start = place(part.start);
-    let end = place(part.end.unwrap_or(i64::MAX)).min(total.saturating_sub(1));
+    let pos = |pos: i64| if pos < 0 { pos.saturating_add(total).max(0) } else { pos };
+    let start = pos(part.start);
+    let end = pos(part.end.unwrap_or(i64::MAX)).min(total.saturating_sub(1));
     if start > end {
         return None;
     }
@@ -114,25 +114,25 @@ fn pieces(
     outside: bool,
 ) -> impl Iterator<Item = (usize, Bytes)> + Send + use<> {
     let (start, end) = (first / 8, last / 8);
-    let (before, behind) = (0xff_u8 >> (first % 8), 0xff_u8 << (7 - last % 8));
-    let edge = |place: usize, mask: u8| {
-        let byte = text.get(place).copied().unwrap_or(0);
+    let (head_mask, tail_mask) = (0xff_u8 >> (first % 8), 0xff_u8 << (7 - last % 8));
+    let edge = |pos: usize, mask: u8| {
+        let byte = text.get(pos).copied().unwrap_or(0);
         let byte = if outside { byte | !mask } else { byte & mask };
-        (place, Bytes::copy_from_slice(&[byte]))
+        (pos, Bytes::copy_from_slice(&[byte]))
     };
-    let is_one = start == end;
-    let head = edge(start, if is_one { before & behind } else { before });
-    let tail = (!is_one).then(|| edge(end, behind));
+    let is_single_byte = start == end;
+    let head = edge(start, if is_single_byte { head_mask & tail_mask } else { head_mask });
+    let tail = (!is_single_byte).then(|| edge(end, tail_mask));
     let inner = text.get(start.saturating_add(1)..end).map(|inner| text.slice_ref(inner));
     let inner = inner.unwrap_or_default();
-    let middle = (0..inner.len()).step_by(PIECE).map(move |place| {
-        let piece = inner.slice(place..place.saturating_add(PIECE).min(inner.len()));
-        (start.saturating_add(1).saturating_add(place), piece)
+    let middle = (0..inner.len()).step_by(PIECE_LEN).map(move |pos| {
+        let piece = inner.slice(pos..pos.saturating_add(PIECE_LEN).min(inner.len()));
+        (start.saturating_add(1).saturating_add(pos), piece)
     });
     std::iter::once(head).chain(middle).chain(tail)
 }
 
-fn ones(bytes: &[u8]) -> i64 {
+fn count_ones(bytes: &[u8]) -> i64 {
     let (words, rest) = bytes.as_chunks::<8>();
     let words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
     let count = words.chain(rest.iter().map(|byte| byte.count_ones())).map(i64::from);
@@ -141,13 +141,14 @@ fn ones(bytes: &[u8]) -> i64 {
 
 /// The place of the first bit of a kind.
 fn position(bytes: &[u8], bit: bool) -> Option<usize> {
-    let without = if bit { 0 } else { 0xff };
+    let skip_byte = if bit { 0 } else { 0xff };
     let (words, _) = bytes.as_chunks::<8>();
-    let skipped = words.iter().take_while(|word| **word == [without; 8]).count().saturating_mul(8);
-    let (place, byte) =
-        bytes.iter().enumerate().skip(skipped).find(|(_, byte)| **byte != without)?;
+    let skipped =
+        words.iter().take_while(|word| **word == [skip_byte; 8]).count().saturating_mul(8);
+    let (pos, byte) =
+        bytes.iter().enumerate().skip(skipped).find(|(_, byte)| **byte != skip_byte)?;
     let zeros = if bit { byte.leading_zeros() } else { byte.leading_ones() };
-    Some(place.saturating_mul(8).saturating_add(usize::try_from(zeros).ok()?))
+    Some(pos.saturating_mul(8).saturating_add(usize::try_from(zeros).ok()?))
 }
 
 impl Writer<'_> {
@@ -183,19 +184,19 @@ impl Writer<'_> {
         let text = reader.text(key)?;
         let length = text.map_or(0, |text| text.len()).max(end);
         if let Some(text) = text.filter(|text| text.len() == length) {
-            let outcomes = steps.iter().map(|step| outcome(text, step));
-            let same = outcomes.map(|(reply, written)| written.is_none().then_some(reply));
-            if let Some(replies) = same.collect() {
+            let outcomes = steps.iter().map(|step| evaluate(text, step));
+            let unchanged = outcomes.map(|(reply, written)| written.is_none().then_some(reply));
+            if let Some(replies) = unchanged.collect() {
                 self.bind_value(key, None);
                 return Ok(replies);
             }
         }
         let mut replies = Vec::with_capacity(steps.len());
         self.string_edit(key, What::SetBit, |text| {
-            let mut changed = writable(text, length);
+            let mut changed = take_mut(text, length);
             changed.resize(length, 0);
             for step in steps {
-                let (reply, new) = outcome(&changed, step);
+                let (reply, new) = evaluate(&changed, step);
                 new.into_iter().for_each(|new| write(&mut changed, new));
                 replies.push(reply);
             }
@@ -220,7 +221,7 @@ impl Writer<'_> {
         }
         self.check_text(destination, length as u64)?;
         self.put_text(destination, combined(how, &texts, length).into(), None);
-        self.note(destination, What::Set);
+        self.notify(destination, What::Set);
         Ok(Reply::count(length))
     }
 }

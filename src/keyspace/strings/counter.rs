@@ -30,10 +30,10 @@ impl Writer<'_> {
     }
 
     fn counter_add(&mut self, key: &Bytes, amount: i64) -> Result<Reply, Error> {
-        let before = if self.is_plain() { None } else { self.reader().number(key) };
+        let before = if self.can_skip_stakes() { None } else { self.reader().number(key) };
         let sum = self.counter_edit(key, What::IncrementBy, |text| {
-            let held = text.map_or(Some(0), parse_integer);
-            let sum = held.ok_or(Error::NotInteger)?.checked_add(amount).ok_or(Error::Overflow)?;
+            let old = text.map_or(Some(0), parse_integer);
+            let sum = old.ok_or(Error::NotInteger)?.checked_add(amount).ok_or(Error::Overflow)?;
             Ok((sum, Bytes::from(sum.to_string())))
         })?;
         self.bind_amount(key, None, before, amount);
@@ -42,9 +42,9 @@ impl Writer<'_> {
 
     fn counter_add_float(&mut self, key: &Bytes, amount: &Bytes) -> Result<Reply, Error> {
         let sum = self.counter_edit(key, What::IncrementByFloat, |text| {
-            let held = Float::parse(text.unwrap_or(b"0"));
-            let (held, amount) = held.zip(Float::parse(amount)).ok_or(Error::NotFloat)?;
-            let sum = held.checked_add(amount).ok_or(Error::NotFinite)?.to_text();
+            let old = Float::parse(text.unwrap_or(b"0"));
+            let (old, amount) = old.zip(Float::parse(amount)).ok_or(Error::NotFloat)?;
+            let sum = old.checked_add(amount).ok_or(Error::NotFinite)?.to_text();
             Ok((sum.clone(), sum))
         })?;
         // What one has added could not be taken back exactly.
@@ -59,7 +59,7 @@ impl Writer<'_> {
         what: What,
         edit: impl Fn(Option<&[u8]>) -> Result<(R, Bytes), Error>,
     ) -> Result<R, Error> {
-        let found = self.edit_value(key, |value| {
+        let edited = self.edit_value(key, |value| {
             let Value::String(text) = value else {
                 return Err(Error::WrongType);
             };
@@ -67,13 +67,13 @@ impl Writer<'_> {
             *text = new.into();
             Ok((result, Change::Changed))
         })?;
-        if let Some(result) = found {
-            self.note(key, what);
+        if let Some(result) = edited {
+            self.notify(key, what);
             return Ok(result);
         }
         let (result, new) = edit(None)?;
         self.put(key, Value::String(new.into()), None);
-        self.note(key, what);
+        self.notify(key, what);
         Ok(result)
     }
 }

@@ -8,7 +8,7 @@ use super::sketch::{Registers, Sketch};
 use crate::command::hyperloglog::HyperLogLogCommand;
 use crate::command::{Error, Reply};
 use crate::keyspace::What;
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 use crate::keyspace::collections::text::Text;
 use crate::keyspace::records::access::{Reader, Writer};
 
@@ -37,23 +37,23 @@ impl Reader<'_> {
     }
 
     /// The answer to PFCOUNT, one key at a time.
-    pub(crate) fn count_distinct(&self, keys: &[Bytes]) -> Result<Gathering, Error> {
+    pub(crate) fn count_distinct(&self, keys: &[Bytes]) -> Result<LazyReply, Error> {
         let finish = |mut replies: Vec<Reply>| replies.pop().unwrap_or(Reply::Integer(0));
         let mut sketches = Vec::new();
         for key in keys {
             sketches.extend(self.sketch(key)?);
         }
         if let ([_], Some(count)) = (keys, sketches.first().and_then(Sketch::cached)) {
-            return Ok(Gathering::new(finish, std::iter::once(Some(Reply::Integer(count)))));
+            return Ok(LazyReply::new(finish, std::iter::once(Some(Reply::Integer(count)))));
         }
         let (mut union, len) = (Registers::default(), sketches.len());
-        let steps = sketches.into_iter().enumerate().map(move |(place, sketch)| {
+        let steps = sketches.into_iter().enumerate().map(move |(index, sketch)| {
             match union.absorb(&sketch) {
-                Ok(()) => (place + 1 == len).then(|| Reply::Integer(union.estimate())),
+                Ok(()) => (index + 1 == len).then(|| Reply::Integer(union.estimate())),
                 Err(error) => Some(error.into()),
             }
         });
-        Ok(Gathering::new(finish, steps).weighing(SKETCH_EFFORT).expecting(1))
+        Ok(LazyReply::new(finish, steps).with_weight(SKETCH_EFFORT).with_len(1))
     }
 }
 

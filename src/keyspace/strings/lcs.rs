@@ -7,42 +7,42 @@ use bytes::Bytes;
 
 use crate::command::lcs::{Common, LcsOutput};
 use crate::command::{Error, Reply};
-use crate::keyspace::answer::Gathering;
+use crate::keyspace::answer::LazyReply;
 use crate::keyspace::collections::text::Text;
 use crate::keyspace::records::access::Reader;
 
 /// The most places in a table of both strings, as in Redis, whose table has 512 MiB; here it has one bit for each.
-const PLACES_MAX: usize = 1 << 27;
+const CELLS_MAX: usize = 1 << 27;
 
 /// How many places are looked at in one step, and how much work that is.
-const STEP: usize = 4096;
+const STEP_CELLS: usize = 4096;
 const STEP_WEIGHT: usize = 128;
 
 impl Reader<'_> {
-    pub(crate) fn common(&self, common: &Common) -> Result<Gathering, Error> {
+    pub(crate) fn common(&self, common: &Common) -> Result<LazyReply, Error> {
         let text = |key: &Bytes| match self.text(key) {
             Ok(text) => Ok(text.map(Text::bytes).unwrap_or_default()),
             Err(_) => Err(Error::text("ERR The specified keys must contain string values")),
         };
         let [one, two] = &common.keys;
-        let comparison = Comparison::new([text(one)?, text(two)?], common.told)?;
-        let only = |mut replies: Vec<Reply>| replies.pop().unwrap_or(Reply::Nil);
-        Ok(Gathering::new(only, comparison).weighing(STEP_WEIGHT))
+        let solver = LcsSolver::new([text(one)?, text(two)?], common.told)?;
+        let finish = |mut replies: Vec<Reply>| replies.pop().unwrap_or(Reply::Nil);
+        Ok(LazyReply::new(finish, solver).with_weight(STEP_WEIGHT))
     }
 }
 
 /// How many places the table of two strings has.
-pub(crate) const fn places(one: usize, two: usize) -> usize {
+pub(crate) const fn cell_count(one: usize, two: usize) -> usize {
     one.saturating_add(1).saturating_mul(two.saturating_add(1))
 }
 
 /// A part that stands in both strings: where it begins in each, and its length.
-type Part = ([usize; 2], usize);
+type MatchRun = ([usize; 2], usize);
 
 /// Two strings on the way to what they have in common.
-struct Comparison {
+struct LcsSolver {
     texts: [Bytes; 2],
-    told: LcsOutput,
+    output: LcsOutput,
     /// Which of them is the longer one, whose bytes are compared with all of the other, one after the other.
     outer: usize,
     /// How long the common text is of what was compared and each beginning of the inner string.
@@ -50,110 +50,110 @@ struct Comparison {
     /// What `lengths` held before the place where the work stands.
     diagonal: u32,
     /// How many places have been looked at.
-    done: usize,
+    cells_done: usize,
     /// For each place, whether the way back goes on in the first string rather than in the second.
-    ways: Vec<u64>,
+    directions: Vec<u64>,
     /// How much of both strings is before the way back.
-    left: [usize; 2],
+    cursor: [usize; 2],
     text: Vec<u8>,
-    open: Option<Part>,
-    parts: Vec<Part>,
-    is_told: bool,
+    current_run: Option<MatchRun>,
+    runs: Vec<MatchRun>,
+    is_finished: bool,
 }
 
-impl Comparison {
-    fn new(texts: [Bytes; 2], told: LcsOutput) -> Result<Self, Error> {
-        let left = [texts[0].len(), texts[1].len()];
-        if places(left[0], left[1]) > PLACES_MAX {
+impl LcsSolver {
+    fn new(texts: [Bytes; 2], output: LcsOutput) -> Result<Self, Error> {
+        let lens = [texts[0].len(), texts[1].len()];
+        if cell_count(lens[0], lens[1]) > CELLS_MAX {
             return Err(Error::text(
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
             ));
         }
-        let outer = usize::from(left[1] > left[0]);
-        let places = if told == LcsOutput::Length { 0 } else { left[0] * left[1] };
+        let outer = usize::from(lens[1] > lens[0]);
+        let cells = if output == LcsOutput::Length { 0 } else { lens[0] * lens[1] };
         Ok(Self {
-            lengths: vec![0; left[1 - outer]],
-            ways: vec![0; places.div_ceil(64)],
+            lengths: vec![0; lens[1 - outer]],
+            directions: vec![0; cells.div_ceil(64)],
             texts,
-            told,
+            output,
             outer,
             diagonal: 0,
-            done: 0,
-            left,
+            cells_done: 0,
+            cursor: lens,
             text: Vec::new(),
-            open: None,
-            parts: Vec::new(),
-            is_told: false,
+            current_run: None,
+            runs: Vec::new(),
+            is_finished: false,
         })
     }
 
     /// Compares one byte of the outer string with some of the inner one. Tells whether there was any left.
-    fn compare(&mut self) -> bool {
+    fn fill_table(&mut self) -> bool {
         let (outer, inner) = (&self.texts[self.outer], &self.texts[1 - self.outer]);
-        let mut steps = STEP;
-        while steps > 0 && self.done < outer.len() * inner.len() {
-            let (row, first) = (self.done / inner.len(), self.done % inner.len());
+        let mut steps = STEP_CELLS;
+        while steps > 0 && self.cells_done < outer.len() * inner.len() {
+            let (row, first) = (self.cells_done / inner.len(), self.cells_done % inner.len());
             let last = first.saturating_add(steps).min(inner.len());
             let byte = outer[row];
             let mut diagonal = if first == 0 { 0 } else { self.diagonal };
             let mut before = if first == 0 { 0 } else { self.lengths[first - 1] };
-            let mut place = self.done;
+            let mut cell = self.cells_done;
             for (length, other) in self.lengths[first..last].iter_mut().zip(&inner[first..last]) {
                 let above = *length;
                 *length = if *other == byte { diagonal + 1 } else { above.max(before) };
                 // The value without the last byte of the first string, and that without the last one of the second.
                 let is_first = if self.outer == 0 { above > before } else { before > above };
-                if is_first && let Some(ways) = self.ways.get_mut(place / 64) {
-                    *ways |= 1 << (place % 64);
+                if is_first && let Some(bits) = self.directions.get_mut(cell / 64) {
+                    *bits |= 1 << (cell % 64);
                 }
-                (diagonal, before, place) = (above, *length, place + 1);
+                (diagonal, before, cell) = (above, *length, cell + 1);
             }
             self.diagonal = diagonal;
             steps -= last - first;
-            self.done = place;
+            self.cells_done = cell;
         }
-        steps < STEP
+        steps < STEP_CELLS
     }
 
     /// Goes back along the common text for some steps. Tells whether there was any left.
-    fn go_back(&mut self) -> bool {
+    fn backtrack(&mut self) -> bool {
         let inner = self.texts[1 - self.outer].len();
-        for step in 0..STEP {
-            let [one, two] = self.left;
-            if one == 0 || two == 0 || self.told == LcsOutput::Length {
-                self.parts.extend(self.open.take());
+        for step in 0..STEP_CELLS {
+            let [one, two] = self.cursor;
+            if one == 0 || two == 0 || self.output == LcsOutput::Length {
+                self.runs.extend(self.current_run.take());
                 return step > 0;
             }
             let byte = self.texts[0][one - 1];
             if byte == self.texts[1][two - 1] {
                 self.text.push(byte);
-                self.left = [one - 1, two - 1];
-                let length = self.open.map_or(1, |(_, length)| length + 1);
-                self.open = Some((self.left, length));
+                self.cursor = [one - 1, two - 1];
+                let length = self.current_run.map_or(1, |(_, length)| length + 1);
+                self.current_run = Some((self.cursor, length));
                 continue;
             }
-            self.parts.extend(self.open.take());
+            self.runs.extend(self.current_run.take());
             let (row, column) =
                 if self.outer == 0 { (one - 1, two - 1) } else { (two - 1, one - 1) };
-            let place = row * inner + column;
+            let cell = row * inner + column;
             let is_first =
-                self.ways.get(place / 64).is_some_and(|ways| ways >> (place % 64) & 1 == 1);
-            self.left = if is_first { [one - 1, two] } else { [one, two - 1] };
+                self.directions.get(cell / 64).is_some_and(|bits| bits >> (cell % 64) & 1 == 1);
+            self.cursor = if is_first { [one - 1, two] } else { [one, two - 1] };
         }
         true
     }
 
     fn reply(&mut self) -> Reply {
         let length = Reply::Integer(self.lengths.last().copied().unwrap_or(0).into());
-        match self.told {
+        match self.output {
             LcsOutput::Length => length,
             LcsOutput::Text => {
                 self.text.reverse();
                 Reply::Bulk(std::mem::take(&mut self.text).into())
             }
             LcsOutput::Places { least, with_lengths } => {
-                let parts = self.parts.iter().filter(|(_, length)| *length as u64 >= least);
-                let told = parts.map(|(starts, length)| {
+                let parts = self.runs.iter().filter(|(_, length)| *length as u64 >= least);
+                let ranges = parts.map(|(starts, length)| {
                     let range = |start: usize| {
                         Reply::Array(vec![Reply::count(start), Reply::count(start + length - 1)])
                     };
@@ -161,24 +161,24 @@ impl Comparison {
                     Reply::Array(starts.iter().map(|start| range(*start)).chain(length).collect())
                 });
                 let name = |name: &'static str| Reply::Bulk(Bytes::from_static(name.as_bytes()));
-                let matches = Reply::Array(told.collect());
+                let matches = Reply::Array(ranges.collect());
                 Reply::Map(vec![name("matches"), matches, name("len"), length])
             }
         }
     }
 }
 
-impl Iterator for Comparison {
+impl Iterator for LcsSolver {
     type Item = Option<Reply>;
 
     fn next(&mut self) -> Option<Option<Reply>> {
-        if self.is_told {
+        if self.is_finished {
             return None;
         }
-        if self.compare() || self.go_back() {
+        if self.fill_table() || self.backtrack() {
             return Some(None);
         }
-        self.is_told = true;
+        self.is_finished = true;
         Some(Some(self.reply()))
     }
 }

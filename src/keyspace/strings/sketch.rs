@@ -9,20 +9,20 @@ use bytes::Bytes;
 use crate::command::Error;
 
 const MAGIC: &[u8] = b"HYLL";
-const HEADER: usize = 16;
+const HEADER_LEN: usize = 16;
 /// The place of the encoding in the header, and its two values.
-const ENCODING: usize = 4;
+const ENCODING_OFFSET: usize = 4;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 /// The header ends with the last estimate, lowest byte first. This bit of its last byte says that it is out of date.
-const STALE: u8 = 0x80;
+const STALE_BIT: u8 = 0x80;
 
 /// How many bits of a hash choose the register.
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
 /// The most that an element puts into a register: one more than the other bits of its hash.
 const RANK_MAX: usize = 51;
-const DENSE_LEN: usize = HEADER + REGISTERS * 6 / 8;
+const DENSE_LEN: usize = HEADER_LEN + REGISTERS * 6 / 8;
 
 /// A sparse value becomes dense when it would grow beyond this. Source: Redis 7.2, `hll-sparse-max-bytes`.
 const SPARSE_LEN_MAX: usize = 3000;
@@ -71,10 +71,10 @@ pub(super) struct Sketch<B>(B);
 impl<B: AsRef<[u8]>> Sketch<B> {
     pub(super) fn new(value: B) -> Result<Self, Error> {
         let bytes = value.as_ref();
-        let is_sketch = bytes.len() >= HEADER
+        let is_sketch = bytes.len() >= HEADER_LEN
             && bytes.starts_with(MAGIC)
-            && (bytes[ENCODING] == SPARSE
-                || (bytes[ENCODING] == DENSE && bytes.len() == DENSE_LEN));
+            && (bytes[ENCODING_OFFSET] == SPARSE
+                || (bytes[ENCODING_OFFSET] == DENSE && bytes.len() == DENSE_LEN));
         if !is_sketch {
             return Err(Error::text("WRONGTYPE Key is not a valid HyperLogLog string value."));
         }
@@ -82,12 +82,12 @@ impl<B: AsRef<[u8]>> Sketch<B> {
     }
 
     pub(super) fn is_dense(&self) -> bool {
-        self.0.as_ref()[ENCODING] == DENSE
+        self.0.as_ref()[ENCODING_OFFSET] == DENSE
     }
 
     /// The estimate in the header, unless it is out of date.
     pub(super) fn cached(&self) -> Option<i64> {
-        let count = i64::from_le_bytes(*self.0.as_ref()[..HEADER].last_chunk()?);
+        let count = i64::from_le_bytes(*self.0.as_ref()[..HEADER_LEN].last_chunk()?);
         (count >= 0).then_some(count)
     }
 }
@@ -97,18 +97,18 @@ impl Sketch<Vec<u8>> {
     pub(super) fn editable(old: Option<Sketch<Bytes>>) -> Result<Self, Error> {
         let Some(Sketch(old)) = old else {
             let mut bytes = MAGIC.to_vec();
-            bytes.resize(HEADER, 0);
-            bytes[ENCODING] = SPARSE;
+            bytes.resize(HEADER_LEN, 0);
+            bytes[ENCODING_OFFSET] = SPARSE;
             Run { value: 0, len: REGISTERS }.write(&mut bytes);
             return Ok(Self(bytes));
         };
         // No run takes more than two bytes for a register. This bounds the work of each change.
-        if old.len() > HEADER + 2 * REGISTERS { Err(damaged()) } else { Ok(Self(old.to_vec())) }
+        if old.len() > HEADER_LEN + 2 * REGISTERS { Err(damaged()) } else { Ok(Self(old.to_vec())) }
     }
 
     /// The bytes to store after a change.
     pub(super) fn into_changed(mut self) -> Bytes {
-        self.0[HEADER - 1] |= STALE;
+        self.0[HEADER_LEN - 1] |= STALE_BIT;
         self.0.into_boxed_slice().into()
     }
 
@@ -141,7 +141,7 @@ impl Sketch<Vec<u8>> {
         }
         self.make_dense()?;
         // Four registers share three bytes, the first in the lowest bits.
-        let (group, shift) = (&mut self.0[HEADER + index / 4 * 3..][..3], index % 4 * 6);
+        let (group, shift) = (&mut self.0[HEADER_LEN + index / 4 * 3..][..3], index % 4 * 6);
         let bits = u32::from_le_bytes([group[0], group[1], group[2], 0]);
         let is_changed = u32::from(value) > (bits >> shift) & 63;
         if is_changed {
@@ -153,7 +153,7 @@ impl Sketch<Vec<u8>> {
 
     /// Splits the run that has a register. Gives `None`, and changes nothing, if the value would become too long.
     fn raise_sparse(&mut self, index: usize, value: u8) -> Result<Option<bool>, Error> {
-        let (mut previous, mut at, mut first) = (HEADER, HEADER, 0);
+        let (mut previous, mut at, mut first) = (HEADER_LEN, HEADER_LEN, 0);
         let (run, next) = loop {
             let (run, next) = Run::read(&self.0, at).ok_or_else(damaged)?;
             if index < first + run.len {
@@ -168,8 +168,8 @@ impl Sketch<Vec<u8>> {
         Run { len: before, ..run }.write(&mut parts);
         Run { value, len: 1 }.write(&mut parts);
         Run { len: run.len - before - 1, ..run }.write(&mut parts);
-        let more = parts.len().saturating_sub(next - at);
-        if more > 0 && self.0.len() + more > SPARSE_LEN_MAX {
+        let growth = parts.len().saturating_sub(next - at);
+        if growth > 0 && self.0.len() + growth > SPARSE_LEN_MAX {
             return Ok(None);
         }
         self.0.splice(at..next, parts);
@@ -199,8 +199,8 @@ impl Sketch<Vec<u8>> {
         }
         let mut registers = Registers::default();
         registers.absorb(self)?;
-        self.0.truncate(HEADER);
-        self.0[ENCODING] = DENSE;
+        self.0.truncate(HEADER_LEN);
+        self.0[ENCODING_OFFSET] = DENSE;
         for group in registers.0.as_chunks::<4>().0 {
             let bits = group.iter().rev().fold(0, |bits, value| (bits << 6) | u32::from(*value));
             self.0.extend_from_slice(&bits.to_le_bytes()[..3]);
@@ -221,14 +221,14 @@ impl Default for Registers {
 impl Registers {
     /// Raises each register to that of a sketch.
     pub(super) fn absorb<B: AsRef<[u8]>>(&mut self, sketch: &Sketch<B>) -> Result<(), Error> {
-        let bytes = &sketch.0.as_ref()[HEADER..];
+        let bytes = &sketch.0.as_ref()[HEADER_LEN..];
         if sketch.is_dense() {
             let groups = self.0.as_chunks_mut::<4>().0.iter_mut().zip(bytes.as_chunks::<3>().0);
-            for (own, &[a, b, c]) in groups {
-                own[0] = own[0].max(a & 63);
-                own[1] = own[1].max(((a >> 6) | (b << 2)) & 63);
-                own[2] = own[2].max(((b >> 4) | (c << 4)) & 63);
-                own[3] = own[3].max(c >> 2);
+            for (group, &[a, b, c]) in groups {
+                group[0] = group[0].max(a & 63);
+                group[1] = group[1].max(((a >> 6) | (b << 2)) & 63);
+                group[2] = group[2].max(((b >> 4) | (c << 4)) & 63);
+                group[3] = group[3].max(c >> 2);
             }
             return Ok(());
         }
@@ -237,7 +237,7 @@ impl Registers {
             let (run, next) = Run::read(bytes, at).ok_or_else(damaged)?;
             let registers = self.0.get_mut(first..first + run.len).ok_or_else(damaged)?;
             if run.value > 0 {
-                registers.iter_mut().for_each(|own| *own = run.value.max(*own));
+                registers.iter_mut().for_each(|value| *value = run.value.max(*value));
             }
             (at, first) = (next, first + run.len);
         }
@@ -252,11 +252,11 @@ impl Registers {
         for value in &self.0 {
             histogram[usize::from(*value)] += 1;
         }
-        let (all, count) = (REGISTERS as f64, |rank: usize| f64::from(histogram[rank]));
-        let full = all * tau((all - count(RANK_MAX)) / all);
+        let (total, count) = (REGISTERS as f64, |rank: usize| f64::from(histogram[rank]));
+        let full = total * tau((total - count(RANK_MAX)) / total);
         let sum = (1..RANK_MAX).rev().fold(full, |sum, rank| (sum + count(rank)) * 0.5);
-        let sum = sum + all * sigma(count(0) / all);
-        (std::f64::consts::LOG2_E / 2.0 * all * all / sum).round() as i64
+        let sum = sum + total * sigma(count(0) / total);
+        (std::f64::consts::LOG2_E / 2.0 * total * total / sum).round() as i64
     }
 }
 
@@ -342,7 +342,7 @@ mod tests {
         }
 
         #[test]
-        fn a_damaged_value_gives_an_error_and_never_becomes_sound(
+        fn corrupt_value_errors_and_never_becomes_valid(
             is_dense: bool,
             damage in prop::collection::vec((0..80_usize, any::<u8>()), 0..4),
             cut in prop_oneof![Just(0), 0..70_usize],
@@ -354,18 +354,18 @@ mod tests {
             }
             sketch.raise_all(&Registers::default(), is_dense).unwrap();
             let mut bytes = sketch.0;
-            for (place, byte) in damage {
-                let place = place % bytes.len();
-                bytes[place] = byte;
+            for (pos, byte) in damage {
+                let pos = pos % bytes.len();
+                bytes[pos] = byte;
             }
             bytes.truncate(bytes.len().saturating_sub(cut));
             bytes.extend(tail);
             if let Ok(mut sketch) = Sketch::new(bytes) {
-                let is_sound = registers(&sketch).is_ok();
+                let is_valid = registers(&sketch).is_ok();
                 for element in 20..60 {
-                    prop_assert!(sketch.add(&[element]).is_ok() || !is_sound);
+                    prop_assert!(sketch.add(&[element]).is_ok() || !is_valid);
                 }
-                prop_assert_eq!(sketch.make_dense().is_ok(), is_sound);
+                prop_assert_eq!(sketch.make_dense().is_ok(), is_valid);
             }
         }
     }

@@ -25,7 +25,7 @@ impl Reader<'_> {
             }
             StringCommand::GetRange { key, start, end } => {
                 let value = self.text(key)?.map(Text::bytes).unwrap_or_default();
-                Ok(Reply::Bulk(part(&value, *start, *end)))
+                Ok(Reply::Bulk(substring(&value, *start, *end)))
             }
             StringCommand::Common(common) => Ok(self.common(common)?.reply()),
             StringCommand::Conditional(command) => self.conditional(command),
@@ -126,8 +126,8 @@ impl Writer<'_> {
             true => self.reader().text(key)?.map(Text::bytes),
             false => None,
         };
-        let held = self.reader().meets(key, condition);
-        if held {
+        let is_met = self.reader().meets(key, condition);
+        if is_met {
             let deadline = match lifetime {
                 Lifetime::Endless => None,
                 Lifetime::Keep => self.reader().record(key).and_then(|record| record.deadline()),
@@ -137,18 +137,18 @@ impl Writer<'_> {
             let is_due = deadline.is_some_and(|deadline| self.clocks().has_passed(deadline));
             if is_due && self.reader().record(key).is_none() {
                 self.remove(key);
-                self.note(key, What::New);
+                self.notify(key, What::New);
             }
             self.put_text(key, value.into(), deadline);
-            self.note(key, What::Set);
+            self.notify(key, What::Set);
             if matches!(lifetime, Lifetime::Until(_)) {
-                self.note(key, What::Expire);
+                self.notify(key, What::Expire);
             }
             if is_due {
-                self.note(key, What::Expired);
+                self.notify(key, What::Expired);
             }
         }
-        Ok(match (reply_old, held) {
+        Ok(match (reply_old, is_met) {
             (true, _) => Reply::bulk_or_nil(old),
             (false, true) => Reply::Ok,
             (false, false) => Reply::Nil,
@@ -172,7 +172,7 @@ impl Writer<'_> {
     fn put_pairs(&mut self, pairs: &[(Bytes, Bytes)]) {
         for (key, value) in pairs {
             self.put_text(key, value.into(), None);
-            self.note(key, What::Set);
+            self.notify(key, What::Set);
         }
     }
 
@@ -184,7 +184,7 @@ impl Writer<'_> {
             if text.is_empty() {
                 *text = value.clone();
             } else if !value.is_empty() {
-                let mut longer = writable(text, length);
+                let mut longer = take_mut(text, length);
                 longer.extend_from_slice(value);
                 *text = longer.freeze();
             }
@@ -210,10 +210,10 @@ impl Writer<'_> {
         let start = end.saturating_sub(value.len());
         let length = length.max(end);
         self.string_edit(key, What::SetRange, |text| {
-            let mut changed = writable(text, length);
+            let mut changed = take_mut(text, length);
             changed.resize(length, 0);
-            if let Some(place) = changed.get_mut(start..end) {
-                place.copy_from_slice(value);
+            if let Some(target) = changed.get_mut(start..end) {
+                target.copy_from_slice(value);
             }
             *text = changed.freeze();
         })?;
@@ -227,7 +227,7 @@ impl Writer<'_> {
         what: What,
         mut edit: impl FnMut(&mut Bytes),
     ) -> Result<(), Error> {
-        let found = self.edit_value(key, |value| match value {
+        let edited = self.edit_value(key, |value| match value {
             Value::String(text) => {
                 let mut bytes = std::mem::take(text).into_bytes();
                 edit(&mut bytes);
@@ -240,19 +240,19 @@ impl Writer<'_> {
             | Value::Sorted(_)
             | Value::Stream(_) => Err(Error::WrongType),
         })?;
-        if found.is_none() {
+        if edited.is_none() {
             let mut text = Bytes::new();
             edit(&mut text);
             self.put(key, Value::String(text.into()), None);
         }
-        self.note(key, what);
+        self.notify(key, what);
         self.bind_value(key, None);
         Ok(())
     }
 }
 
 /// The bytes of a value, to be changed and with space for `length`: its own if they are not shared, else a copy.
-pub(crate) fn writable(text: &mut Bytes, length: usize) -> BytesMut {
+pub(crate) fn take_mut(text: &mut Bytes, length: usize) -> BytesMut {
     std::mem::take(text).try_into_mut().unwrap_or_else(|shared| {
         let mut copy = BytesMut::with_capacity(length);
         copy.extend_from_slice(&shared);
@@ -261,13 +261,13 @@ pub(crate) fn writable(text: &mut Bytes, length: usize) -> BytesMut {
 }
 
 /// Part of a value, both ends included, negative ones counted from its end. Source: Redis 7.2, `getrangeCommand`.
-fn part(value: &Bytes, start: i64, end: i64) -> Bytes {
+fn substring(value: &Bytes, start: i64, end: i64) -> Bytes {
     if start < 0 && end < 0 && start > end {
         return Bytes::new();
     }
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
     let from_start =
-        |place: i64| if place < 0 { place.saturating_add(length).max(0) } else { place };
+        |index: i64| if index < 0 { index.saturating_add(length).max(0) } else { index };
     let (start, end) = (from_start(start), from_start(end).min(length.saturating_sub(1)));
     if start > end || length == 0 {
         return Bytes::new();

@@ -60,7 +60,7 @@ impl Log {
     }
 
     /// One request of a session to a database.
-    pub(super) fn ask(
+    pub(super) fn execute(
         &mut self,
         session: SessionId,
         binding: Binding,
@@ -81,7 +81,7 @@ impl Log {
     #[track_caller]
     fn expect(&mut self, session: SessionId, binding: Binding, exchanges: &[(&str, &str)]) {
         for (line, expected) in exchanges {
-            assert_eq!(show(&self.ask(session, binding, 0, line)), *expected, "{line}");
+            assert_eq!(show(&self.execute(session, binding, 0, line)), *expected, "{line}");
         }
     }
 
@@ -113,11 +113,12 @@ impl Log {
         session: SessionId,
         fields: &[(&'static str, &'static str, Option<&'static str>)],
     ) -> Reply {
-        let one = |(field, held, value): &(&'static str, &'static str, Option<&'static str>)| {
-            let value = value.map(Bytes::from);
-            Exchange { field: Bytes::from(*field), held: Bytes::from(*held), value }
-        };
-        let fields = fields.iter().map(one).collect();
+        let to_exchange =
+            |(field, held, value): &(&'static str, &'static str, Option<&'static str>)| {
+                let value = value.map(Bytes::from);
+                Exchange { field: Bytes::from(*field), held: Bytes::from(*held), value }
+            };
+        let fields = fields.iter().map(to_exchange).collect();
         self.command(session, BoundCommand::Exchange { key: "h".into(), fields })
     }
 
@@ -126,10 +127,10 @@ impl Log {
     }
 }
 
-const NONE: Binding = Binding::None;
+const UNBOUND: Binding = Binding::None;
 const NODE: Binding = Binding::Node;
-const ONE: Binding = Binding::Client(1);
-const TWO: Binding = Binding::Client(2);
+const CLIENT_1: Binding = Binding::Client(1);
+const CLIENT_2: Binding = Binding::Client(2);
 
 fn text(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -148,7 +149,7 @@ fn member(member: &str) -> TakenWhat {
 }
 
 #[test]
-fn a_string_goes_with_who_wrote_it_last() {
+fn string_is_removed_with_its_last_writer() {
     let mut log = Log::new();
     let (a, b) = (log.open(1), log.open(2));
     log.expect(
@@ -164,7 +165,7 @@ fn a_string_goes_with_who_wrote_it_last() {
         ],
     );
     log.expect(b, NODE, &[("APPEND theirs w", ":2"), ("SETNX mine other", ":0")]);
-    log.expect(b, NONE, &[("SET free w", "+OK"), ("PEXPIRE longer 500000", ":1")]);
+    log.expect(b, UNBOUND, &[("SET free w", "+OK"), ("PEXPIRE longer 500000", ":1")]);
     let key = |value: &str, deadline: Option<u64>| TakenWhat::Key {
         value: text(value),
         deadline: deadline.map(Timestamp::from_millis),
@@ -175,14 +176,14 @@ fn a_string_goes_with_who_wrote_it_last() {
         taken("mine", key("v", None), Left::Nothing),
         taken("timed", key("v", Some(2_000_000)), Left::Nothing),
     ];
-    let told = log.keyspace.bound_by(a);
+    let preview = log.keyspace.bound_by(a);
     assert_eq!(log.keyspace.bound_counts(), [(a, 4), (b, 1)].into());
     let outcome = log.end(a);
     let owner = Owner { session: a, client: 0 };
     assert_eq!(outcome.taken, [(owner, expected.clone())]);
-    let whole = expected.into_iter().map(|taken| Taken { left: Left::All, ..taken }).collect();
-    assert_eq!(told, [(owner, whole)], "a living session is told the same");
-    log.expect(b, NONE, &[("KEYS *", "*[$theirs, $free]"), ("GET theirs", "$vw")]);
+    let untouched = expected.into_iter().map(|taken| Taken { left: Left::All, ..taken }).collect();
+    assert_eq!(preview, [(owner, untouched)], "a living session is told the same");
+    log.expect(b, UNBOUND, &[("KEYS *", "*[$theirs, $free]"), ("GET theirs", "$vw")]);
     assert_eq!(log.keyspace.next_deadline(), None);
     log.end(b);
     assert!(log.keyspace.bound_counts().is_empty());
@@ -193,8 +194,8 @@ fn a_string_goes_with_who_wrote_it_last() {
 fn one_client_can_be_released_alone() {
     let mut log = Log::new();
     let a = log.open(1);
-    log.expect(a, ONE, &[("SET one v", "+OK"), ("HSET h one v", ":1")]);
-    log.expect(a, TWO, &[("SET two v", "+OK"), ("HSET h two v", ":1")]);
+    log.expect(a, CLIENT_1, &[("SET one v", "+OK"), ("HSET h one v", ":1")]);
+    log.expect(a, CLIENT_2, &[("SET two v", "+OK"), ("HSET h two v", ":1")]);
     log.expect(a, NODE, &[("SET node v", "+OK")]);
     assert_eq!(log.release(a, 9).taken, []);
     let outcome = log.release(a, 1);
@@ -203,27 +204,27 @@ fn one_client_can_be_released_alone() {
     let [(owner, pieces)] = &outcome.taken[..] else { panic!("one owner: {:?}", outcome.taken) };
     assert_eq!(*owner, Owner { session: a, client: 1 });
     assert_eq!(pieces[0], taken("h", field("one", "v"), Left::Others));
-    log.expect(a, NONE, &[("KEYS *", "*[$two, $node, $h]"), ("HKEYS h", "*[$two]")]);
+    log.expect(a, UNBOUND, &[("KEYS *", "*[$two, $node, $h]"), ("HKEYS h", "*[$two]")]);
     let clients: Vec<_> = log.end(a).taken.iter().map(|(owner, _)| owner.client).collect();
     assert_eq!(clients, [0, 2]);
     assert_eq!(log.keyspace.databases[0].len(), 0);
 }
 
 #[test]
-fn fields_go_with_their_owners_one_by_one() {
+fn each_field_is_removed_with_its_owner() {
     let mut log = Log::new();
     let (a, b) = (log.open(1), log.open(2));
     log.expect(a, NODE, &[("HSET h a 1 both 1 free 1 gone 1", ":4"), ("HSETNX h x 1", ":1")]);
     log.expect(b, NODE, &[("HSET h b 2 both 2", ":1"), ("HSETNX h a 2", ":0")]);
     log.expect(
         b,
-        NONE,
+        UNBOUND,
         &[("HSET h free 3", ":0"), ("HDEL h gone", ":1"), ("HINCRBYFLOAT h x 0.5", "$1.5")],
     );
     let outcome = log.end(a);
     assert_eq!(outcome.taken[0].1, [taken("h", field("a", "1"), Left::Others)]);
-    log.expect(b, NONE, &[("HMGET h a both free b x", "*[nil, $2, $3, $2, $1.5]")]);
-    log.expect(b, NONE, &[("HDEL h free x", ":2")]);
+    log.expect(b, UNBOUND, &[("HMGET h a both free b x", "*[nil, $2, $3, $2, $1.5]")]);
+    log.expect(b, UNBOUND, &[("HDEL h free x", ":2")]);
     let outcome = log.end(b);
     let expected =
         [taken("h", field("b", "2"), Left::Others), taken("h", field("both", "2"), Left::Nothing)];
@@ -234,15 +235,15 @@ fn fields_go_with_their_owners_one_by_one() {
 fn a_member_stays_while_anyone_holds_it() {
     let mut log = Log::new();
     let (a, b) = (log.open(1), log.open(2));
-    log.expect(a, NONE, &[("SADD s free", ":1")]);
+    log.expect(a, UNBOUND, &[("SADD s free", ":1")]);
     log.expect(a, NODE, &[("SADD s a both free freed gone moved", ":5")]);
     log.expect(b, NODE, &[("SADD s both b", ":1"), ("SMOVE s other moved", ":1")]);
-    log.expect(b, NONE, &[("SADD s freed", ":0"), ("SREM s gone", ":1")]);
+    log.expect(b, UNBOUND, &[("SADD s freed", ":0"), ("SREM s gone", ":1")]);
     let outcome = log.end(a);
     let expected = [taken("s", member("a"), Left::Others), taken("s", member("both"), Left::All)];
     assert_eq!(outcome.taken[0].1, expected);
-    log.expect(b, NONE, &[("SMISMEMBER s a both free freed b", "*[:0, :1, :1, :1, :1]")]);
-    log.expect(b, NONE, &[("SMEMBERS other", "~[$moved]")]);
+    log.expect(b, UNBOUND, &[("SMISMEMBER s a both free freed b", "*[:0, :1, :1, :1, :1]")]);
+    log.expect(b, UNBOUND, &[("SMEMBERS other", "~[$moved]")]);
     let outcome = log.end(b);
     let expected = [
         taken("other", member("moved"), Left::Nothing),
@@ -251,20 +252,20 @@ fn a_member_stays_while_anyone_holds_it() {
     ];
     assert_eq!(outcome.taken[0].1, expected);
     let c = log.open(3);
-    log.expect(c, NONE, &[("SMEMBERS s", "~[$free, $freed]")]);
+    log.expect(c, UNBOUND, &[("SMEMBERS s", "~[$free, $freed]")]);
 }
 
 #[test]
-fn a_counter_gives_back_each_share() {
+fn counter_subtracts_the_share_of_an_ended_owner() {
     let mut log = Log::new();
     let (a, b) = (log.open(1), log.open(2));
     log.expect(a, NODE, &[("INCRBY n 5", ":5"), ("INCRBY only 3", ":3"), ("HINCRBY h f 2", ":2")]);
     log.expect(b, NODE, &[("DECRBY n 2", ":3"), ("HINCRBY h f 10", ":12"), ("INCR base", ":1")]);
-    log.expect(a, NONE, &[("SET base 100", "+OK")]);
+    log.expect(a, UNBOUND, &[("SET base 100", "+OK")]);
     log.expect(a, NODE, &[("INCRBY base 7", ":107"), ("INCR mixed", ":1"), ("SET own 4", "+OK")]);
     log.expect(a, NODE, &[("INCR own", ":5"), ("SET given 4", "+OK"), ("INCR float", ":1")]);
     log.expect(b, NODE, &[("INCRBY given 2", ":6")]);
-    log.expect(b, NONE, &[("INCRBY mixed 2", ":3"), ("INCRBYFLOAT float 0.5", "$1.5")]);
+    log.expect(b, UNBOUND, &[("INCRBY mixed 2", ":3"), ("INCRBYFLOAT float 0.5", "$1.5")]);
     let outcome = log.end(a);
     let share = |amount| TakenWhat::Share { amount };
     let expected = [
@@ -279,7 +280,7 @@ fn a_counter_gives_back_each_share() {
     assert_eq!(outcome.taken[0].1, expected);
     log.expect(
         b,
-        NONE,
+        UNBOUND,
         &[
             ("MGET n base mixed given float", "*[$-2, $100, $2, $2, $1.5]"),
             ("EXISTS own only", ":0"),
@@ -290,17 +291,17 @@ fn a_counter_gives_back_each_share() {
     let left: Vec<_> = outcome.taken[0].1.iter().map(|taken| taken.left).collect();
     assert_eq!(left, [Left::Nothing; 3], "given, h and n were made of shares alone");
     let c = log.open(3);
-    log.expect(c, NONE, &[("MGET n base mixed given", "*[nil, $100, $2, nil]")]);
+    log.expect(c, UNBOUND, &[("MGET n base mixed given", "*[nil, $100, $2, nil]")]);
 }
 
 #[test]
-fn a_share_is_taken_back_without_overflow() {
+fn subtracting_a_share_saturates() {
     let mut log = Log::new();
     let (a, b) = (log.open(1), log.open(2));
     log.expect(a, NODE, &[("INCRBY n 9223372036854775807", ":9223372036854775807")]);
-    log.expect(b, NONE, &[("DECRBY n 9223372036854775807", ":0"), ("DECRBY n 10", ":-10")]);
+    log.expect(b, UNBOUND, &[("DECRBY n 9223372036854775807", ":0"), ("DECRBY n 10", ":-10")]);
     log.end(a);
-    log.expect(b, NONE, &[("GET n", "$-9223372036854775808")]);
+    log.expect(b, UNBOUND, &[("GET n", "$-9223372036854775808")]);
 }
 
 #[test]
@@ -310,7 +311,7 @@ fn bindings_follow_a_key_and_end_with_it() {
     log.expect(a, NODE, &[("SET k v", "+OK"), ("HSET h f v", ":1"), ("SADD s m", ":1")]);
     log.expect(
         b,
-        NONE,
+        UNBOUND,
         &[
             ("COPY k copy", ":1"),
             ("RENAME k new", "+OK"),
@@ -323,32 +324,32 @@ fn bindings_follow_a_key_and_end_with_it() {
     );
     let mut ended = log.end(a).taken;
     let pieces = ended.remove(0).1;
-    let places: Vec<_> =
+    let locations: Vec<_> =
         pieces.iter().map(|taken| (taken.database, &taken.key[..], taken.left)).collect();
     let gone = Left::Nothing;
-    assert_eq!(places, [(0, &b"s"[..], gone), (3, b"new", gone), (3, b"target", gone)]);
-    log.expect(b, NONE, &[("DBSIZE", ":0"), ("SWAPDB 0 3", "+OK"), ("KEYS *", "*[$copy]")]);
+    assert_eq!(locations, [(0, &b"s"[..], gone), (3, b"new", gone), (3, b"target", gone)]);
+    log.expect(b, UNBOUND, &[("DBSIZE", ":0"), ("SWAPDB 0 3", "+OK"), ("KEYS *", "*[$copy]")]);
 
     let a = log.open(1);
     let fill = [("MSET k v l v m v", "+OK"), ("PEXPIRE m 10", ":1")];
     log.expect(a, NODE, &fill);
-    log.expect(b, NONE, &[("DEL k", ":1"), ("RPUSH k e", ":1")]);
+    log.expect(b, UNBOUND, &[("DEL k", ":1"), ("RPUSH k e", ":1")]);
     log.at += 10;
     log.append(Action::Tick);
     assert_eq!(log.keyspace.bound_counts(), [(a, 1)].into(), "deleted and expired");
-    log.expect(b, NONE, &[("FLUSHALL", "+OK"), ("SET l stays", "+OK")]);
+    log.expect(b, UNBOUND, &[("FLUSHALL", "+OK"), ("SET l stays", "+OK")]);
     log.expect(a, NODE, &[("RPUSH list e", ":1"), ("INCRBYFLOAT f 1", "$1")]);
     assert!(log.keyspace.bound_counts().is_empty(), "neither lists nor fractions are bound");
     assert_eq!(log.end(a).taken, []);
-    log.expect(b, NONE, &[("DBSIZE", ":3")]);
+    log.expect(b, UNBOUND, &[("DBSIZE", ":3")]);
 }
 
 #[test]
-fn a_removal_is_seen_by_those_who_watch() {
+fn removing_bound_state_triggers_watch() {
     let mut log = Log::new();
     let (a, b) = (log.open(1), log.open(2));
     log.expect(a, NODE, &[("SET k v", "+OK"), ("INCR n", ":1"), ("SADD s m", ":1")]);
-    log.expect(b, NONE, &[("INCR n", ":2"), ("SADD s other", ":1"), ("SET quiet v", "+OK")]);
+    log.expect(b, UNBOUND, &[("INCR n", ":2"), ("SADD s other", ":1"), ("SET quiet v", "+OK")]);
     let revision = log.keyspace.revision();
     log.end(a);
     for (key, is_changed) in [("k", true), ("n", true), ("s", true), ("quiet", false)] {
@@ -360,10 +361,10 @@ fn a_removal_is_seen_by_those_who_watch() {
 }
 
 #[test]
-fn another_start_of_a_node_ends_the_one_before() {
+fn restarting_a_node_ends_its_previous_session() {
     let mut log = Log::new();
     let a = log.open(1);
-    log.expect(a, ONE, &[("SET k v", "+OK"), ("BLPOP list 0", "blocked 1")]);
+    log.expect(a, CLIENT_1, &[("SET k v", "+OK"), ("BLPOP list 0", "blocked 1")]);
     let placement = Placement::new("n1", "127.0.0.1:7380".parse().unwrap());
     let node = NodeId::from_random(1);
     let open = Action::Open { nonce: 5, node, placement };
@@ -380,51 +381,53 @@ fn another_start_of_a_node_ends_the_one_before() {
 fn a_served_wait_is_kept_until_its_node_has_seen_it() {
     let mut log = Log::new();
     let (a, b) = (log.open(1), log.open(2));
-    let Reply::Blocked(wait) = log.ask(a, NONE, 0, "BLPOP list 0") else { panic!("it waits") };
-    log.expect(b, NONE, &[("RPUSH list e", ":1")]);
-    let taken = chunks(&log.keyspace);
-    log.keyspace = restore(&taken).unwrap();
-    assert_eq!(chunks(&log.keyspace), taken);
+    let Reply::Blocked(wait) = log.execute(a, UNBOUND, 0, "BLPOP list 0") else {
+        panic!("it waits")
+    };
+    log.expect(b, UNBOUND, &[("RPUSH list e", ":1")]);
+    let snapshot = chunks(&log.keyspace);
+    log.keyspace = restore(&snapshot).unwrap();
+    assert_eq!(chunks(&log.keyspace), snapshot);
     let reply = |log: &Log| log.keyspace.sessions()[&a].served(wait).map(show);
     assert_eq!(reply(&log).as_deref(), Some("*[$list, $e]"));
-    log.expect(a, NONE, &[("GET k", "nil")]);
+    log.expect(a, UNBOUND, &[("GET k", "nil")]);
     assert!(reply(&log).is_some(), "what was acknowledged may have been seen before");
-    log.expect(a, NONE, &[("GET k", "nil")]);
+    log.expect(a, UNBOUND, &[("GET k", "nil")]);
     assert_eq!(reply(&log), None);
 }
 
 #[test]
-fn a_field_of_a_living_node_is_not_set_by_another() {
+fn set_field_refuses_a_field_of_another_live_node() {
     let mut log = Log::new();
     let (a, b) = (log.open(1), log.open(2));
     assert_eq!(log.set_field(a, "f", "1"), Reply::Integer(1));
     assert_eq!(log.set_field(b, "f", "2"), Reply::Nil);
     assert_eq!(log.set_field(a, "f", "3"), Reply::Integer(0));
-    log.expect(b, NONE, &[("HGET h f", "$3"), ("HSET h free x", ":1")]);
+    log.expect(b, UNBOUND, &[("HGET h f", "$3"), ("HSET h free x", ":1")]);
     assert_eq!(log.set_field(b, "free", "y"), Reply::Integer(0), "nobody's is taken over");
     assert_eq!(log.set_field(a, "free", "z"), Reply::Nil);
     // The same node after another start.
-    let again = log.open(1);
+    let restarted = log.open(1);
     assert_eq!(
-        log.set_field(again, "f", "4"),
+        log.set_field(restarted, "f", "4"),
         Reply::Integer(1),
         "it went with the session before"
     );
-    log.end(again);
+    log.end(restarted);
     assert_eq!(log.set_field(b, "f", "5"), Reply::Integer(1));
     log.end(b);
     let c = log.open(3);
-    log.expect(c, NONE, &[("EXISTS h", ":0"), ("SET h text", "+OK")]);
+    log.expect(c, UNBOUND, &[("EXISTS h", ":0"), ("SET h text", "+OK")]);
     assert!(matches!(log.set_field(c, "f", "1"), Reply::Error(_)));
     assert!(matches!(log.exchange(c, &[("f", "1", None)]), Reply::Error(_)));
 }
 
 #[test]
-fn what_is_exchanged_stays_with_its_owner() {
+fn exchanged_field_keeps_its_owner() {
     let mut log = Log::new();
     let (a, b) = (log.open(1), log.open(2));
     log.expect(a, NODE, &[("HSET h mine 1 other 1", ":2"), ("HINCRBY h sum 1", ":1")]);
-    log.expect(b, NONE, &[("HSET h free 1", ":1")]);
+    log.expect(b, UNBOUND, &[("HSET h free 1", ":1")]);
     let fields = [
         ("mine", "1", Some("2")),
         ("other", "0", Some("2")),
@@ -432,7 +435,7 @@ fn what_is_exchanged_stays_with_its_owner() {
         ("no", "", None),
     ];
     assert_eq!(log.exchange(b, &fields), Reply::Integer(2));
-    log.expect(b, NONE, &[("HMGET h mine other free no", "*[$2, $1, $2, nil]")]);
+    log.expect(b, UNBOUND, &[("HMGET h mine other free no", "*[$2, $1, $2, nil]")]);
     // A share of what is no number any more would have no owner.
     assert_eq!(log.exchange(b, &[("sum", "1", Some("text"))]), Reply::Integer(1));
     let twice = [("free", "2", Some("3")), ("free", "2", None), ("free", "3", None)];
@@ -443,8 +446,8 @@ fn what_is_exchanged_stays_with_its_owner() {
         taken("h", field("other", "1"), Left::Others),
     ];
     assert_eq!(outcome.taken[0].1, expected);
-    log.expect(b, NONE, &[("HGETALL h", "%[$free, $3, $sum, $text]")]);
+    log.expect(b, UNBOUND, &[("HGETALL h", "%[$free, $3, $sum, $text]")]);
     assert_eq!(log.exchange(b, &[("free", "3", None), ("sum", "text", None)]), Reply::Integer(2));
-    log.expect(b, NONE, &[("EXISTS h", ":0")]);
+    log.expect(b, UNBOUND, &[("EXISTS h", ":0")]);
     assert_eq!(log.exchange(b, &[("free", "3", None)]), Reply::Integer(0));
 }

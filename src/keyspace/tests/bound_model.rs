@@ -17,7 +17,7 @@ use crate::keyspace::records::value::Value;
 use crate::keyspace::{Keyspace, Outcome, Owner};
 
 #[derive(Clone, Debug, Default, PartialEq)]
-enum Owned {
+enum Ownership {
     #[default]
     Free,
     By(Owner),
@@ -40,7 +40,7 @@ enum Kind {
 struct Key {
     kind: Kind,
     deadline: Option<u64>,
-    elements: BTreeMap<Option<String>, (String, Owned)>,
+    elements: BTreeMap<Option<String>, (String, Ownership)>,
 }
 
 impl Key {
@@ -49,65 +49,65 @@ impl Key {
     }
 }
 
-type Home = BTreeMap<String, Key>;
+type ModelDb = BTreeMap<String, Key>;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Model([Home; 2]);
+struct Model([ModelDb; 2]);
 
-fn shown(bytes: &[u8]) -> String {
+fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// What is to be seen of a keyspace, as the model has it.
-fn seen(keyspace: &Keyspace) -> Model {
+fn to_model(keyspace: &Keyspace) -> Model {
     let mut model = Model::default();
-    for (number, home) in (0..2_u8).zip(&mut model.0) {
+    for (number, db) in (0..2_u8).zip(&mut model.0) {
         for (name, record) in keyspace.databases[usize::from(number)].iter() {
             if !keyspace.is_live(record) {
                 continue;
             }
             let owned = |element: Option<&[u8]>| {
-                let stakes = keyspace.bound.behind(number, name);
+                let stakes = keyspace.bound.for_key(number, name);
                 let element = element.map(bytes::Bytes::copy_from_slice);
                 match stakes.and_then(|stakes| stakes.get(&element)) {
-                    None => Owned::Free,
-                    Some(Stake::Owned(owner)) => Owned::By(*owner),
-                    Some(Stake::Held(holders)) => Owned::Held(holders.clone()),
+                    None => Ownership::Free,
+                    Some(Stake::Owned(owner)) => Ownership::By(*owner),
+                    Some(Stake::Held(holders)) => Ownership::Held(holders.clone()),
                     Some(Stake::Shares { amounts, has_rest }) => {
-                        Owned::Shared(amounts.clone(), *has_rest)
+                        Ownership::Shared(amounts.clone(), *has_rest)
                     }
                 }
             };
             let (kind, elements): (_, BTreeMap<_, _>) = match &record.value {
-                Value::String(text) => (Kind::String, [(None, (shown(text), owned(None)))].into()),
+                Value::String(text) => (Kind::String, [(None, (lossy(text), owned(None)))].into()),
                 Value::Hash(hash) => {
                     let fields = hash.iter().map(|(field, text)| {
-                        (Some(shown(field)), (shown(text), owned(Some(field))))
+                        (Some(lossy(field)), (lossy(text), owned(Some(field))))
                     });
                     (Kind::Hash, fields.collect())
                 }
                 Value::Set(set) => {
                     let members = set.iter().map(|member| {
-                        (Some(shown(&member)), (String::new(), owned(Some(&member))))
+                        (Some(lossy(&member)), (String::new(), owned(Some(&member))))
                     });
                     (Kind::Set, members.collect())
                 }
                 Value::List(list) => {
-                    let elements = list.iter().enumerate().map(|(place, element)| {
-                        (Some(place.to_string()), (shown(element), Owned::Free))
+                    let elements = list.iter().enumerate().map(|(index, element)| {
+                        (Some(index.to_string()), (lossy(element), Ownership::Free))
                     });
                     (Kind::List, elements.collect())
                 }
                 Value::Sorted(set) => {
                     let members = set.iter().map(|(member, score)| {
-                        (Some(shown(member)), (score.to_string(), owned(Some(member))))
+                        (Some(lossy(member)), (score.to_string(), owned(Some(member))))
                     });
                     (Kind::Sorted, members.collect())
                 }
                 Value::Stream(_) => unreachable!("no request of these tests makes one"),
             };
             let deadline = record.deadline().map(|at| keyspace.clocks().due(at).as_millis());
-            home.insert(shown(name), Key { kind, deadline, elements });
+            db.insert(lossy(name), Key { kind, deadline, elements });
         }
     }
     model
@@ -115,33 +115,33 @@ fn seen(keyspace: &Keyspace) -> Model {
 
 impl Model {
     fn expire(&mut self, now: u64) {
-        for home in &mut self.0 {
-            home.retain(|_, key| key.deadline.is_none_or(|deadline| deadline > now));
+        for db in &mut self.0 {
+            db.retain(|_, key| key.deadline.is_none_or(|deadline| deadline > now));
         }
     }
 
     /// Takes away all that an owner has; gives how many pieces it had.
     fn end(&mut self, is_owner: impl Fn(&Owner) -> bool) -> usize {
-        let mut pieces = 0;
-        for home in &mut self.0 {
-            for key in home.values_mut() {
+        let mut removed = 0;
+        for db in &mut self.0 {
+            for key in db.values_mut() {
                 key.elements.retain(|_, (text, owned)| match owned {
-                    Owned::By(owner) if is_owner(owner) => {
-                        pieces += 1;
+                    Ownership::By(owner) if is_owner(owner) => {
+                        removed += 1;
                         false
                     }
-                    Owned::Free | Owned::By(_) => true,
-                    Owned::Held(holders) => {
+                    Ownership::Free | Ownership::By(_) => true,
+                    Ownership::Held(holders) => {
                         let before = holders.len();
                         holders.retain(|owner| !is_owner(owner));
-                        pieces += before - holders.len();
+                        removed += before - holders.len();
                         !holders.is_empty()
                     }
-                    Owned::Shared(amounts, has_rest) => {
+                    Ownership::Shared(amounts, has_rest) => {
                         let mut number: i64 = text.parse().unwrap();
                         amounts.retain(|owner, amount| {
                             if is_owner(owner) {
-                                pieces += 1;
+                                removed += 1;
                                 number = number.saturating_sub(*amount);
                             }
                             !is_owner(owner)
@@ -149,15 +149,15 @@ impl Model {
                         *text = number.to_string();
                         let stays = *has_rest || !amounts.is_empty();
                         if amounts.is_empty() {
-                            *owned = Owned::Free;
+                            *owned = Ownership::Free;
                         }
                         stays
                     }
                 });
             }
-            home.retain(|_, key| !key.elements.is_empty());
+            db.retain(|_, key| !key.elements.is_empty());
         }
-        pieces
+        removed
     }
 
     /// Does what a request asks that had this reply.
@@ -166,134 +166,143 @@ impl Model {
         if matches!(reply, Reply::Error(_) | Reply::Nil) {
             return;
         }
-        let one = matches!(reply, Reply::Integer(1));
+        let succeeded = matches!(reply, Reply::Integer(1));
         match words[..] {
             ["FLUSHDB"] => self.0[number].clear(),
             ["SWAPDB", ..] => self.0.swap(0, 1),
-            ["MOVE", key, _] if one => {
+            ["MOVE", key, _] if succeeded => {
                 let moved = self.0[number].remove(key).unwrap();
                 self.0[1 - number].insert(key.to_owned(), moved);
             }
             _ => {}
         }
-        let home = &mut self.0[number];
-        keys(home, owner, now, &words, one);
-        strings_and_fields(home, owner, now, &words, reply);
-        members_and_elements(home, owner, &words, reply);
+        let db = &mut self.0[number];
+        apply_key_command(db, owner, now, &words, succeeded);
+        apply_value_command(db, owner, now, &words, reply);
+        apply_member_command(db, owner, &words, reply);
     }
 }
 
-fn free_or_own(owner: Option<Owner>) -> Owned {
-    owner.map_or(Owned::Free, Owned::By)
+fn owned_by(owner: Option<Owner>) -> Ownership {
+    owner.map_or(Ownership::Free, Ownership::By)
 }
 
-fn strings_and_fields(
-    home: &mut Home,
+fn apply_value_command(
+    db: &mut ModelDb,
     owner: Option<Owner>,
     now: u64,
     words: &[&str],
     reply: &Reply,
 ) {
-    let one = matches!(reply, Reply::Integer(1));
-    let written = |value: &str| (value.to_owned(), free_or_own(owner));
+    let succeeded = matches!(reply, Reply::Integer(1));
+    let written = |value: &str| (value.to_owned(), owned_by(owner));
     match *words {
         ["SET", key, value, ref rest @ ..] => {
             let mut new = Key::new(Kind::String);
             new.deadline = if let ["PX", ms] = rest { Some(now + millis(ms)) } else { None };
             new.elements.insert(None, written(value));
-            home.insert(key.to_owned(), new);
+            db.insert(key.to_owned(), new);
         }
         ["APPEND", key, value] => {
-            let place = element(home, Kind::String, key, None);
-            place.0.push_str(value);
-            place.1 = free_or_own(owner);
+            let entry = element(db, Kind::String, key, None);
+            entry.0.push_str(value);
+            entry.1 = owned_by(owner);
         }
-        ["INCRBY", key, amount] => add(home, Kind::String, key, None, amount, owner),
+        ["INCRBY", key, amount] => increment(db, Kind::String, key, None, amount, owner),
         ["HINCRBY", key, field, amount] => {
-            add(home, Kind::Hash, key, Some(field), amount, owner);
+            increment(db, Kind::Hash, key, Some(field), amount, owner);
         }
         ["INCRBYFLOAT", key, _] => {
-            *element(home, Kind::String, key, None) = (bulk(reply), Owned::Free);
+            *element(db, Kind::String, key, None) = (bulk(reply), Ownership::Free);
         }
         ["HINCRBYFLOAT", key, field, _] => {
-            *element(home, Kind::Hash, key, Some(field)) = (bulk(reply), Owned::Free);
+            *element(db, Kind::Hash, key, Some(field)) = (bulk(reply), Ownership::Free);
         }
         ["HSET", key, field, value] => {
-            *element(home, Kind::Hash, key, Some(field)) = written(value);
+            *element(db, Kind::Hash, key, Some(field)) = written(value);
         }
-        ["HSETNX", key, field, value] if one => {
-            *element(home, Kind::Hash, key, Some(field)) = written(value);
+        ["HSETNX", key, field, value] if succeeded => {
+            *element(db, Kind::Hash, key, Some(field)) = written(value);
         }
         _ => {}
     }
 }
 
-fn members_and_elements(home: &mut Home, owner: Option<Owner>, words: &[&str], reply: &Reply) {
+fn apply_member_command(db: &mut ModelDb, owner: Option<Owner>, words: &[&str], reply: &Reply) {
     match *words {
         ["HDEL" | "SREM" | "ZREM", key, ref elements @ ..] => {
-            elements.iter().for_each(|element| remove(home, key, element));
+            elements.iter().for_each(|element| remove(db, key, element));
         }
-        ["SPOP", key] => remove(home, key, &bulk(reply)),
+        ["SPOP", key] => remove(db, key, &bulk(reply)),
         ["SADD", key, ref members @ ..] => {
-            members.iter().for_each(|member| hold(home, Kind::Set, key, member, owner));
+            members.iter().for_each(|member| add_member(db, Kind::Set, key, member, owner));
         }
         ["ZADD", key, score, member] => {
-            hold(home, Kind::Sorted, key, member, owner);
-            element(home, Kind::Sorted, key, Some(member)).0 = score.to_owned();
+            add_member(db, Kind::Sorted, key, member, owner);
+            element(db, Kind::Sorted, key, Some(member)).0 = score.to_owned();
         }
         ["ZINCRBY", key, _, member] => {
             let Reply::Double(sum) = reply else { panic!("no score: {reply:?}") };
-            hold(home, Kind::Sorted, key, member, owner);
-            element(home, Kind::Sorted, key, Some(member)).0 = sum.to_string();
+            add_member(db, Kind::Sorted, key, member, owner);
+            element(db, Kind::Sorted, key, Some(member)).0 = sum.to_string();
         }
         ["ZPOPMIN", key] => {
-            if let Reply::Array(taken) = reply
-                && let Some(member) = taken.first()
+            if let Reply::Array(popped) = reply
+                && let Some(member) = popped.first()
             {
-                remove(home, key, &bulk(member));
+                remove(db, key, &bulk(member));
             }
         }
         ["SMOVE", key, to, member] if *reply == Reply::Integer(1) && key != to => {
-            remove(home, key, member);
-            hold(home, Kind::Set, to, member, owner);
+            remove(db, key, member);
+            add_member(db, Kind::Set, to, member, owner);
         }
         ["SUNIONSTORE", key, ref sources @ ..] => {
-            let sets = sources.iter().filter_map(|source| home.get(*source));
+            let sets = sources.iter().filter_map(|source| db.get(*source));
             let members: BTreeSet<_> = sets.flat_map(|set| set.elements.keys().cloned()).collect();
-            home.remove(key);
-            members.iter().flatten().for_each(|member| hold(home, Kind::Set, key, member, owner));
+            db.remove(key);
+            members
+                .iter()
+                .flatten()
+                .for_each(|member| add_member(db, Kind::Set, key, member, owner));
         }
         ["RPUSH", key, value] => {
             let Reply::Integer(length) = reply else { panic!("a length") };
-            let place = (length - 1).to_string();
-            element(home, Kind::List, key, Some(&place)).0 = value.to_owned();
+            let index = (length - 1).to_string();
+            element(db, Kind::List, key, Some(&index)).0 = value.to_owned();
         }
         _ => {}
     }
 }
 
-fn keys(home: &mut Home, owner: Option<Owner>, now: u64, words: &[&str], one: bool) {
+fn apply_key_command(
+    db: &mut ModelDb,
+    owner: Option<Owner>,
+    now: u64,
+    words: &[&str],
+    succeeded: bool,
+) {
     match *words {
         ["GETDEL" | "DEL", key] => {
-            home.remove(key);
+            db.remove(key);
         }
         ["RENAME", key, to] => {
-            let moved = home.remove(key).unwrap();
-            home.insert(to.to_owned(), moved);
+            let moved = db.remove(key).unwrap();
+            db.insert(to.to_owned(), moved);
         }
-        ["COPY", key, to, "REPLACE"] if one => {
-            let mut copy = home[key].clone();
+        ["COPY", key, to, "REPLACE"] if succeeded => {
+            let mut copy = db[key].clone();
             for (_, owned) in copy.elements.values_mut() {
                 *owned = match copy.kind {
-                    Kind::Set | Kind::Sorted => held(owner),
-                    Kind::List => Owned::Free,
-                    Kind::String | Kind::Hash => free_or_own(owner),
+                    Kind::Set | Kind::Sorted => held_by(owner),
+                    Kind::List => Ownership::Free,
+                    Kind::String | Kind::Hash => owned_by(owner),
                 };
             }
-            home.insert(to.to_owned(), copy);
+            db.insert(to.to_owned(), copy);
         }
-        ["PEXPIRE", key, ms] if one => {
-            home.get_mut(key).unwrap().deadline = Some(now + millis(ms));
+        ["PEXPIRE", key, ms] if succeeded => {
+            db.get_mut(key).unwrap().deadline = Some(now + millis(ms));
         }
         _ => {}
     }
@@ -305,49 +314,49 @@ fn millis(word: &str) -> u64 {
 
 fn bulk(reply: &Reply) -> String {
     let Reply::Bulk(text) = reply else { panic!("no text: {reply:?}") };
-    shown(text)
+    lossy(text)
 }
 
-fn held(owner: Option<Owner>) -> Owned {
-    owner.map_or(Owned::Free, |owner| Owned::Held([owner].into()))
+fn held_by(owner: Option<Owner>) -> Ownership {
+    owner.map_or(Ownership::Free, |owner| Ownership::Held([owner].into()))
 }
 
 /// The element of a key, made if it is missing.
 fn element<'a>(
-    home: &'a mut Home,
+    db: &'a mut ModelDb,
     kind: Kind,
     key: &str,
     name: Option<&str>,
-) -> &'a mut (String, Owned) {
-    let key = home.entry(key.to_owned()).or_insert_with(|| Key::new(kind));
+) -> &'a mut (String, Ownership) {
+    let key = db.entry(key.to_owned()).or_insert_with(|| Key::new(kind));
     key.elements.entry(name.map(str::to_owned)).or_default()
 }
 
-fn remove(home: &mut Home, key: &str, name: &str) {
-    if let Some(found) = home.get_mut(key) {
-        found.elements.remove(&Some(name.to_owned()));
-        if found.elements.is_empty() {
-            home.remove(key);
+fn remove(db: &mut ModelDb, key: &str, name: &str) {
+    if let Some(entry) = db.get_mut(key) {
+        entry.elements.remove(&Some(name.to_owned()));
+        if entry.elements.is_empty() {
+            db.remove(key);
         }
     }
 }
 
-fn hold(home: &mut Home, kind: Kind, key: &str, member: &str, owner: Option<Owner>) {
-    let key = home.entry(key.to_owned()).or_insert_with(|| Key::new(kind));
+fn add_member(db: &mut ModelDb, kind: Kind, key: &str, member: &str, owner: Option<Owner>) {
+    let key = db.entry(key.to_owned()).or_insert_with(|| Key::new(kind));
     match (key.elements.get_mut(&Some(member.to_owned())), owner) {
         (None, _) => {
-            key.elements.insert(Some(member.to_owned()), (String::new(), held(owner)));
+            key.elements.insert(Some(member.to_owned()), (String::new(), held_by(owner)));
         }
-        (Some((_, Owned::Held(holders))), Some(owner)) => {
+        (Some((_, Ownership::Held(holders))), Some(owner)) => {
             holders.insert(owner);
         }
-        (Some((_, owned)), None) => *owned = Owned::Free,
+        (Some((_, owned)), None) => *owned = Ownership::Free,
         (Some(_), Some(_)) => {}
     }
 }
 
-fn add(
-    home: &mut Home,
+fn increment(
+    db: &mut ModelDb,
     kind: Kind,
     key: &str,
     name: Option<&str>,
@@ -355,26 +364,26 @@ fn add(
     owner: Option<Owner>,
 ) {
     let amount: i64 = amount.parse().unwrap();
-    let (text, owned) = element(home, kind, key, name);
+    let (text, owned) = element(db, kind, key, name);
     let before = text.parse::<i64>().ok();
     *text = (before.unwrap_or(0) + amount).to_string();
-    if matches!(owned, Owned::By(one) if Some(*one) == owner)
-        || (*owned == Owned::Free && owner.is_none())
+    if matches!(owned, Ownership::By(sole) if Some(*sole) == owner)
+        || (*owned == Ownership::Free && owner.is_none())
     {
         return;
     }
     let (mut amounts, mut has_rest) = match std::mem::take(owned) {
-        Owned::Free => (BTreeMap::new(), before.is_some()),
-        Owned::By(one) => ([(one, before.unwrap())].into(), false),
-        Owned::Shared(amounts, has_rest) => (amounts, has_rest),
-        Owned::Held(_) => panic!("a counter is no member"),
+        Ownership::Free => (BTreeMap::new(), before.is_some()),
+        Ownership::By(sole) => ([(sole, before.unwrap())].into(), false),
+        Ownership::Shared(amounts, has_rest) => (amounts, has_rest),
+        Ownership::Held(_) => panic!("a counter is no member"),
     };
     has_rest |= owner.is_none();
     if let Some(owner) = owner {
         let share = amounts.entry(owner).or_default();
         *share = share.saturating_add(amount);
     }
-    *owned = Owned::Shared(amounts, has_rest);
+    *owned = Ownership::Shared(amounts, has_rest);
 }
 
 #[derive(Clone, Debug)]
@@ -443,12 +452,12 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn pieces(outcome: &Outcome) -> usize {
+fn released_count(outcome: &Outcome) -> usize {
     outcome.taken.iter().map(|(_, pieces)| pieces.len()).sum()
 }
 
 /// Takes one step on both sides; gives how many pieces of bound state each of them took.
-fn take(
+fn apply_step(
     log: &mut Log,
     model: &mut Model,
     open: &mut [SessionId; 2],
@@ -464,22 +473,22 @@ fn take(
                 Binding::Node => Some(Owner { session, client: 0 }),
                 Binding::Client(client) => Some(Owner { session, client }),
             };
-            let reply = log.ask(session, binding, database, line);
+            let reply = log.execute(session, binding, database, line);
             model.apply(usize::from(database), owner, log.at, line, &reply);
             (0, 0)
         }
         Step::Release { node, client } => {
             let owner = Owner { session: open[node], client };
-            (pieces(&log.release(open[node], client)), model.end(|other| *other == owner))
+            (released_count(&log.release(open[node], client)), model.end(|other| *other == owner))
         }
         Step::End { node } => {
-            let told = log.keyspace.bound_by(open[node]);
+            let preview = log.keyspace.bound_by(open[node]);
             let outcome = log.end(open[node]);
-            let taken = outcome.taken.iter().map(|(owner, pieces)| (*owner, pieces.len()));
-            let told = told.iter().map(|(owner, pieces)| (*owner, pieces.len()));
-            assert_eq!(taken.collect::<Vec<_>>(), told.collect::<Vec<_>>());
+            let actual = outcome.taken.iter().map(|(owner, pieces)| (*owner, pieces.len()));
+            let preview = preview.iter().map(|(owner, pieces)| (*owner, pieces.len()));
+            assert_eq!(actual.collect::<Vec<_>>(), preview.collect::<Vec<_>>());
             let session = std::mem::replace(&mut open[node], log.open(node as u64 + 1));
-            (pieces(&outcome), model.end(|owner| owner.session == session))
+            (released_count(&outcome), model.end(|owner| owner.session == session))
         }
         Step::Restart { node } => {
             let session = std::mem::replace(&mut open[node], log.open(node as u64 + 1));
@@ -487,9 +496,9 @@ fn take(
             (0, 0)
         }
         Step::Snapshot => {
-            let taken = chunks(&log.keyspace);
-            log.keyspace = restore(&taken).unwrap();
-            assert_eq!(chunks(&log.keyspace), taken);
+            let snapshot = chunks(&log.keyspace);
+            log.keyspace = restore(&snapshot).unwrap();
+            assert_eq!(chunks(&log.keyspace), snapshot);
             (0, 0)
         }
     }
@@ -498,32 +507,32 @@ fn take(
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
     #[test]
-    fn bound_state_is_as_a_plain_model_has_it(steps in prop::collection::vec(step(), 1..120)) {
+    fn bound_state_matches_the_model(steps in prop::collection::vec(step(), 1..120)) {
         let (mut log, mut model) = (Log::new(), Model::default());
         let mut open = [log.open(1), log.open(2)];
         for step in &steps {
-            let (taken, expected) = take(&mut log, &mut model, &mut open, step);
-            prop_assert_eq!(taken, expected, "{:?}", step);
-            prop_assert_eq!(&seen(&log.keyspace), &model, "after {:?}", step);
+            let (actual, expected) = apply_step(&mut log, &mut model, &mut open, step);
+            prop_assert_eq!(actual, expected, "{:?}", step);
+            prop_assert_eq!(&to_model(&log.keyspace), &model, "after {:?}", step);
         }
         for session in open {
             log.end(session);
             model.end(|owner| owner.session == session);
         }
-        prop_assert_eq!(seen(&log.keyspace), model);
+        prop_assert_eq!(to_model(&log.keyspace), model);
         prop_assert!(log.keyspace.bound.is_empty() && log.keyspace.bound_counts().is_empty());
         log.append(Action::Tick);
     }
 
     #[test]
-    fn a_binding_changes_nothing_but_who_owns(
+    fn binding_changes_only_ownership(
         steps in prop::collection::vec((0..2_u8, line()), 1..80),
     ) {
         let (mut free, mut bound) = (Log::new(), Log::new());
-        let (one, other) = (free.open(1), bound.open(1));
+        let (free_id, bound_id) = (free.open(1), bound.open(1));
         for (database, line) in steps {
-            let reply = free.ask(one, Binding::None, database, &line);
-            prop_assert_eq!(bound.ask(other, Binding::Client(3), database, &line), reply);
+            let reply = free.execute(free_id, Binding::None, database, &line);
+            prop_assert_eq!(bound.execute(bound_id, Binding::Client(3), database, &line), reply);
         }
         prop_assert!(free.keyspace.bound.is_empty());
         bound.keyspace.bound = Default::default();

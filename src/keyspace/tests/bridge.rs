@@ -1,4 +1,4 @@
-//! Tests of `keyspace/bridge.rs` and `snapshot/changes.rs`: the keyspace as a replica of Redis, and
+//! Tests of `keyspace/bridge.rs` and `snapshot/diff.rs`: the keyspace as a replica of Redis, and
 //! its changes written back.
 
 use crate::command::bridge::{BridgeMark, Primary};
@@ -12,7 +12,7 @@ fn operation(line: &str) -> Operation {
     Operation::new(0, Command::parse(&words).unwrap())
 }
 
-fn ask(keyspace: &mut Keyspace, at: u64, line: &str) -> Reply {
+fn execute(keyspace: &mut Keyspace, at: u64, line: &str) -> Reply {
     keyspace.apply_request(Timestamp::from_millis(at), &Request::One(operation(line)))
 }
 
@@ -24,7 +24,7 @@ fn step(keyspace: &mut Keyspace, step: u64, primary: Primary, lines: &[&str]) ->
 }
 
 #[test]
-fn a_replica_takes_each_step_once_and_no_other_write_also_after_a_snapshot() {
+fn restored_replica_applies_each_step_once_and_refuses_other_writes() {
     let mut first = Keyspace::new(Limits::default());
     step(&mut first, 0, Primary::Redis, &["INCR n"]);
     let mut restore = Restore::new(Limits::default());
@@ -34,10 +34,10 @@ fn a_replica_takes_each_step_once_and_no_other_write_also_after_a_snapshot() {
         assert_eq!(step(keyspace, wrong, Primary::Redis, &["INCR n"]), Reply::NilArray);
     }
     for write in ["INCR n", "FLUSHALL", "BLPOP l 0"] {
-        assert!(format!("{:?}", ask(keyspace, 1, write)).contains("READONLY"), "{write}");
+        assert!(format!("{:?}", execute(keyspace, 1, write)).contains("READONLY"), "{write}");
     }
     step(keyspace, 1, Primary::Cluster, &[]);
-    assert_eq!(ask(keyspace, 1, "INCR n"), Reply::Integer(2));
+    assert_eq!(execute(keyspace, 1, "INCR n"), Reply::Integer(2));
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn keys_of_a_replica_expire_only_after_its_promotion() {
     let keyspace = &mut Keyspace::new(Limits::default());
     let lines = ["SET kept v PXAT 50", "SET due v PXAT 50", "HSETEX h PXAT 50 FIELDS 1 f v"];
     step(keyspace, 0, Primary::Redis, &lines);
-    assert_eq!(ask(keyspace, 100, "HLEN h"), Reply::Integer(1));
+    assert_eq!(execute(keyspace, 100, "HLEN h"), Reply::Integer(1));
     assert_eq!(keyspace.next_deadline(), None);
     step(
         keyspace,
@@ -54,15 +54,15 @@ fn keys_of_a_replica_expire_only_after_its_promotion() {
         &["PEXPIREAT kept 90", "PERSIST kept", "HPERSIST h FIELDS 1 f"],
     );
     step(keyspace, 2, Primary::Cluster, &[]);
-    assert_eq!(ask(keyspace, 100, "EXISTS kept h"), Reply::Integer(2));
-    assert_eq!(ask(keyspace, 100, "EXISTS due"), Reply::Integer(0));
+    assert_eq!(execute(keyspace, 100, "EXISTS kept h"), Reply::Integer(2));
+    assert_eq!(execute(keyspace, 100, "EXISTS due"), Reply::Integer(0));
 }
 
 #[test]
-fn changes_name_what_was_written_or_removed_and_nothing_else() {
+fn changes_list_exactly_the_written_and_removed_keys() {
     let keyspace = &mut Keyspace::new(Limits::default());
     for line in ["MSET a 1 b 1 c 1", "SADD s m", "XADD x 1 f v", "XGROUP CREATE x g 0"] {
-        ask(keyspace, 1, line);
+        execute(keyspace, 1, line);
     }
     assert_eq!(keyspace.snapshot().changes(None).count(), 5);
     for (at, line, expected) in [
@@ -77,13 +77,13 @@ fn changes_name_what_was_written_or_removed_and_nothing_else() {
         (9, "SWAPDB 0 3", "+0c -3c"),
     ] {
         let before = keyspace.snapshot();
-        ask(keyspace, at, line);
-        let mut found = Vec::new();
+        execute(keyspace, at, line);
+        let mut actual = Vec::new();
         for change in keyspace.snapshot().changes(Some(&before)) {
             let sign = if change.payload.is_some() { '+' } else { '-' };
-            found.push(format!("{sign}{}{}", change.database, change.key.escape_ascii()));
+            actual.push(format!("{sign}{}{}", change.database, change.key.escape_ascii()));
         }
-        found.sort();
-        assert_eq!(found.join(" "), expected, "{line}");
+        actual.sort();
+        assert_eq!(actual.join(" "), expected, "{line}");
     }
 }

@@ -13,9 +13,9 @@ use crate::ids::{NodeId, Placement, SessionId};
 use crate::keyspace::{Event, FAILURES_MAX, Keyspace, Limits};
 use crate::time::{Timestamp, UnixOffset};
 
-const KEEP: Duration = Duration::from_secs(100);
-const DONE: Reply = Reply::Integer(1);
-const LOST: Reply = Reply::Integer(0);
+const RETENTION: Duration = Duration::from_secs(100);
+const ACCEPTED: Reply = Reply::Integer(1);
+const NOT_OWNER: Reply = Reply::Integer(0);
 
 fn batch(session: SessionId, serial: u64, command: Command) -> Action {
     let requests = [Request::One(Operation::new(0, command))].into();
@@ -23,7 +23,7 @@ fn batch(session: SessionId, serial: u64, command: Command) -> Action {
 }
 
 fn take(name: &'static str) -> ClaimCommand {
-    ClaimCommand::Take { name: name.into(), keep: KEEP }
+    ClaimCommand::Take { name: name.into(), keep: RETENTION }
 }
 
 fn save(epoch: u64, state: impl Into<Bytes>) -> ClaimCommand {
@@ -60,7 +60,7 @@ impl Log {
         event
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         self.now = self.now.saturating_add(time);
         self.apply(Action::Tick);
     }
@@ -79,31 +79,31 @@ impl Log {
         replies[0].clone()
     }
 
-    fn ask(&mut self, session: SessionId, command: ClaimCommand) -> Reply {
+    fn claim(&mut self, session: SessionId, command: ClaimCommand) -> Reply {
         self.command(session, Command::Claim(command))
     }
 
     /// Takes the name `n`. Gives the epoch, the saved state, and whether one was given up.
     fn take(&mut self, session: SessionId) -> (u64, Reply, bool) {
-        let Reply::Array(reply) = self.ask(session, take("n")) else { panic!("not taken") };
+        let Reply::Array(reply) = self.claim(session, take("n")) else { panic!("not taken") };
         let Reply::Integer(epoch) = reply[0] else { panic!("{reply:?}") };
-        (epoch.cast_unsigned(), reply[1].clone(), reply[2] == DONE)
+        (epoch.cast_unsigned(), reply[1].clone(), reply[2] == ACCEPTED)
     }
 
     /// A process takes the name, and dies after some time without a save.
     fn take_and_die(&mut self, after: Duration) -> (Reply, bool) {
         let session = self.open();
-        let (_, saved, is_given_up) = self.take(session);
-        self.pass(after);
+        let (_, saved, is_discarded) = self.take(session);
+        self.advance(after);
         self.apply(Action::Expire { session });
-        (saved, is_given_up)
+        (saved, is_discarded)
     }
 
     /// Leaves the name vacant with a state. Gives the epoch of its owner.
     fn leave_state(&mut self) -> u64 {
         let session = self.open();
         let (epoch, ..) = self.take(session);
-        assert_eq!(self.ask(session, save(epoch, "s")), DONE);
+        assert_eq!(self.claim(session, save(epoch, "s")), ACCEPTED);
         self.apply(Action::Expire { session });
         epoch
     }
@@ -115,41 +115,44 @@ fn only_the_owner_saves_and_only_under_its_epoch() {
     let (a, b) = (log.open(), log.open());
     let (first, saved, _) = log.take(a);
     assert_eq!(saved, Reply::Nil);
-    assert_eq!([log.ask(a, take("n")), log.ask(b, take("n"))], [Reply::Nil, Reply::Nil]);
-    assert_eq!(log.ask(b, save(first, "b")), LOST);
+    assert_eq!([log.claim(a, take("n")), log.claim(b, take("n"))], [Reply::Nil, Reply::Nil]);
+    assert_eq!(log.claim(b, save(first, "b")), NOT_OWNER);
     let release =
         |epoch| ClaimCommand::Release { name: "n".into(), epoch, state: Some("r".into()) };
-    assert_eq!([log.ask(b, release(None)), log.ask(a, release(Some(first)))], [LOST, DONE]);
-    assert_eq!(log.ask(a, save(first, "vacant")), LOST);
+    assert_eq!(
+        [log.claim(b, release(None)), log.claim(a, release(Some(first)))],
+        [NOT_OWNER, ACCEPTED]
+    );
+    assert_eq!(log.claim(a, save(first, "vacant")), NOT_OWNER);
     let (second, saved, _) = log.take(a);
     assert_eq!((second > first, saved), (true, Reply::Bulk("r".into())));
     let finish = |epoch| ClaimCommand::Finish { name: "n".into(), epoch };
     for stale in [save(first, "old"), release(Some(first)), finish(first)] {
-        assert_eq!(log.ask(a, stale), LOST);
+        assert_eq!(log.claim(a, stale), NOT_OWNER);
     }
     log.command(a, Command::parse(&["FLUSHALL".into()]).unwrap());
-    assert_eq!(log.ask(a, finish(second)), DONE);
+    assert_eq!(log.claim(a, finish(second)), ACCEPTED);
     assert_eq!(log.keyspace.usage().used, 0);
     let (third, saved, _) = log.take(b);
     assert_eq!((third > second, saved), (true, Reply::Nil));
 }
 
 #[test]
-fn a_state_outlives_its_owner_until_its_time_has_passed() {
+fn saved_state_outlives_its_owner_until_it_expires() {
     let mut log = Log::new();
     log.take_and_die(Duration::ZERO);
     assert_eq!(log.keyspace.usage().used, 0, "a name without a state goes with its owner");
     log.leave_state();
-    log.pass(KEEP - Duration::from_millis(1));
+    log.advance(RETENTION - Duration::from_millis(1));
     assert_eq!(log.keyspace.claims().vacant(0).count(), 1);
-    assert_eq!(log.take_and_die(KEEP * 2).0, Reply::Bulk("s".into()));
-    assert_eq!(log.keyspace.next_deadline(), Some(log.now.saturating_add(KEEP)));
-    log.pass(KEEP);
+    assert_eq!(log.take_and_die(RETENTION * 2).0, Reply::Bulk("s".into()));
+    assert_eq!(log.keyspace.next_deadline(), Some(log.now.saturating_add(RETENTION)));
+    log.advance(RETENTION);
     assert_eq!((log.keyspace.usage().used, log.keyspace.claims().vacant(0).count()), (0, 0));
 }
 
 #[test]
-fn a_state_is_given_up_when_its_successors_die_early() {
+fn saved_state_is_discarded_when_its_owners_keep_dying() {
     let (mut log, kept) = (Log::new(), (Reply::Bulk("s".into()), false));
     log.leave_state();
     for _ in 0..2 * FAILURES_MAX {
@@ -163,24 +166,24 @@ fn a_state_is_given_up_when_its_successors_die_early() {
 }
 
 #[test]
-fn epochs_grow_over_lost_entries_though_a_wall_clock_went_back() {
+fn epochs_increase_despite_lost_entries_and_a_clock_set_back() {
     let mut log = Log::new();
     log.apply(Action::SetUnixTime { offset: UnixOffset::from_millis(86_400_000) });
     log.leave_state();
     log.apply(Action::SetUnixTime { offset: UnixOffset::from_millis(-86_400_000) });
     let mut survivor = Log { keyspace: log.keyspace.fork(), ..log };
     let lost = (0..20).map(|_| log.leave_state()).max().unwrap();
-    survivor.pass(Duration::from_millis(1));
+    survivor.advance(Duration::from_millis(1));
     assert!(survivor.leave_state() > lost);
 }
 
 #[test]
-fn epochs_grow_from_one_cluster_to_another_whose_own_clock_is_behind() {
+fn epochs_increase_when_joining_a_cluster_whose_clock_is_behind() {
     let (mut left, mut joined) = (Log::new(), Log::new());
     joined.now = Timestamp::from_millis(left.now.as_millis() - 500_000);
     joined.apply(Action::SetUnixTime { offset: UnixOffset::from_millis(500_000) });
     let before = (0..20).map(|_| left.leave_state()).max().unwrap();
-    joined.pass(Duration::from_millis(1));
+    joined.advance(Duration::from_millis(1));
     let after = joined.leave_state();
     assert!(before < after && after < 1 << 53);
 }
@@ -194,11 +197,11 @@ fn claims_count_in_the_size_of_the_state() {
     let (epoch, ..) = log.take(session);
     let refusal =
         |reply| if let Reply::Error(error) = reply { error.to_string() } else { String::new() };
-    assert!(refusal(log.ask(session, save(epoch, vec![0; 1 << 20]))).starts_with("OOM"));
-    assert!(refusal(log.ask(session, save(epoch, vec![0; 2 << 20]))).contains("1048576"));
+    assert!(refusal(log.claim(session, save(epoch, vec![0; 1 << 20]))).starts_with("OOM"));
+    assert!(refusal(log.claim(session, save(epoch, vec![0; 2 << 20]))).contains("1048576"));
     for _ in 0..2 {
-        assert_eq!(log.ask(session, save(epoch, vec![0; (1 << 20) - 500])), DONE);
+        assert_eq!(log.claim(session, save(epoch, vec![0; (1 << 20) - 500])), ACCEPTED);
     }
     assert_eq!(log.keyspace.usage().used, (1 << 20) - 500 + 384 + 1);
-    assert!(refusal(log.ask(session, take("other"))).starts_with("OOM"));
+    assert!(refusal(log.claim(session, take("other"))).starts_with("OOM"));
 }

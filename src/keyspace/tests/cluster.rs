@@ -18,7 +18,7 @@ pub(super) fn agree(keyspace: &mut Keyspace, configured: Settings) {
     keyspace.apply(1, &Entry { at: Timestamp::ZERO, action });
 }
 
-fn raised() -> Keyspace {
+fn level_3_keyspace() -> Keyspace {
     let mut keyspace = Keyspace::at_start_of_log(Limits::default());
     agree(&mut keyspace, Settings::default());
     keyspace
@@ -41,7 +41,7 @@ fn in_effect(keyspace: &Keyspace) -> Settings {
     keyspace.shared().unwrap().in_effect
 }
 
-fn copy(keyspace: &Keyspace) -> Keyspace {
+fn round_trip(keyspace: &Keyspace) -> Keyspace {
     let mut restore = Restore::new(Limits::default());
     keyspace.snapshot().chunks().for_each(|chunk| restore.feed(&chunk).unwrap());
     restore.finish().unwrap()
@@ -51,23 +51,26 @@ fn copy(keyspace: &Keyspace) -> Keyspace {
 fn a_command_above_the_level_has_no_effect() {
     let mut keyspace = Keyspace::at_start_of_log(Limits::default());
     assert!(run(&mut keyspace, "QUORATE.SET voters_target 5").contains("needs feature level 3"));
-    assert_eq!((copy(&keyspace).level(), copy(&keyspace).shared()), (Level::V0_2, None));
+    assert_eq!(
+        (round_trip(&keyspace).level(), round_trip(&keyspace).shared()),
+        (Level::V0_2, None)
+    );
 }
 
 #[test]
 fn notification_flags_of_the_cluster_survive_a_snapshot() {
-    let mut keyspace = raised();
+    let mut keyspace = level_3_keyspace();
     let command = Command::Cluster(crate::command::ClusterCommand::Notify(64));
     keyspace.apply_request(Timestamp::ZERO, &Request::One(Operation::new(0, command)));
-    assert_eq!(copy(&keyspace).notify_choice(), Some((64, keyspace.revision())));
+    assert_eq!(round_trip(&keyspace).notify_choice(), Some((64, keyspace.revision())));
     assert_eq!(keyspace.fork().notify_choice(), keyspace.notify_choice());
 }
 
 #[test]
-fn a_new_value_max_decides_replies_also_behind_a_snapshot() {
-    let mut keyspace = raised();
+fn new_value_max_applies_also_after_a_snapshot() {
+    let mut keyspace = level_3_keyspace();
     assert_eq!(run(&mut keyspace, "QUORATE.SET value_max 4 cluster.key_max 4"), "");
-    for mut keyspace in [copy(&keyspace), keyspace.fork(), keyspace] {
+    for mut keyspace in [round_trip(&keyspace), keyspace.fork(), keyspace] {
         assert_eq!(keyspace.level(), Level::V0_3);
         assert_eq!(run(&mut keyspace, "APPEND k 1234"), "");
         assert!(run(&mut keyspace, "APPEND k 5").contains("5 bytes, limit 4"));
@@ -75,8 +78,8 @@ fn a_new_value_max_decides_replies_also_behind_a_snapshot() {
 }
 
 #[test]
-fn wrong_settings_are_refused_whole() {
-    let mut keyspace = raised();
+fn invalid_settings_are_refused_atomically() {
+    let mut keyspace = level_3_keyspace();
     for (words, expected) in [
         (
             "voters_target 5 heartbeat_interval 150ms",
@@ -100,18 +103,18 @@ fn wrong_settings_are_refused_whole() {
 #[test]
 fn a_value_from_a_command_lasts_until_its_key_changes_in_all_configurations() {
     let (voters, session) = ((Setting::VotersTarget, "5"), (Setting::SessionTimeout, "3s"));
-    let mut keyspace = raised();
+    let mut keyspace = level_3_keyspace();
     assert_eq!(run(&mut keyspace, "QUORATE.SET voters_target 5"), "");
     agree(&mut keyspace, settings(&[session]));
     assert_eq!(in_effect(&keyspace), settings(&[voters, session]));
-    let alone = settings(&[(Setting::VotersTarget, "1"), session]);
-    agree(&mut keyspace, alone);
-    assert_eq!(in_effect(&keyspace), alone);
+    let single_voter = settings(&[(Setting::VotersTarget, "1"), session]);
+    agree(&mut keyspace, single_voter);
+    assert_eq!(in_effect(&keyspace), single_voter);
 }
 
 #[test]
-fn values_from_commands_give_way_to_a_configuration_that_they_do_not_fit() {
-    let mut keyspace = raised();
+fn conflicting_configuration_overrides_values_from_commands() {
+    let mut keyspace = level_3_keyspace();
     assert_eq!(run(&mut keyspace, "QUORATE.SET heartbeat_interval 100ms"), "");
     let quick = settings(&[(Setting::ElectionTimeoutMin, "150ms")]);
     agree(&mut keyspace, quick);
@@ -120,7 +123,7 @@ fn values_from_commands_give_way_to_a_configuration_that_they_do_not_fit() {
 
 #[test]
 fn a_snapshot_of_a_later_level_is_refused_with_both_levels() {
-    let mut keyspace = raised();
+    let mut keyspace = level_3_keyspace();
     keyspace.level = Level::new(Level::NEWEST.number() + 1);
     let mut chunk = keyspace.snapshot().chunks().next().unwrap().to_vec();
     // Items that this release does not know.

@@ -13,21 +13,21 @@ use crate::time::{Timestamp, UnixOffset};
 const HOUR: i64 = 3_600_000;
 
 /// Tells the state that Unix time is `millis` ahead of the clock of the script.
-pub(super) fn set_unix(script: &mut Runner, millis: i64) {
+pub(super) fn set_unix(runner: &mut Runner, millis: i64) {
     let action = Action::SetUnixTime { offset: UnixOffset::from_millis(millis) };
-    script.keyspace.apply(1, &Entry { at: script.at, action });
+    runner.keyspace.apply(1, &Entry { at: runner.at, action });
 }
 
 /// A script whose state knows Unix time.
-fn script() -> Runner {
-    let mut script = Runner::new();
-    set_unix(&mut script, 0);
-    script
+fn runner_with_unix_time() -> Runner {
+    let mut runner = Runner::new();
+    set_unix(&mut runner, 0);
+    runner
 }
 
 /// Unix time so many milliseconds from now, by the clock of the script.
-fn unix(script: &Runner, millis: i64) -> u64 {
-    script.at.as_millis().saturating_add_signed(millis)
+fn unix(runner: &Runner, millis: i64) -> u64 {
+    runner.at.as_millis().saturating_add_signed(millis)
 }
 
 pub(super) fn read(keyspace: &Keyspace, at: Timestamp, request: &str) -> (Reply, bool) {
@@ -38,64 +38,64 @@ pub(super) fn read(keyspace: &Keyspace, at: Timestamp, request: &str) -> (Reply,
 }
 
 #[test]
-fn a_clock_that_is_set_moves_absolute_deadlines_and_no_others() {
-    for by in [-8 * HOUR, -HOUR, HOUR, 8 * HOUR] {
-        let mut script = script();
-        let until = unix(&script, 10 * HOUR);
-        script.run("SET after v EX 36000");
-        script.run(&format!("SET until v PXAT {until}"));
-        set_unix(&mut script, by);
-        let left = (10 * HOUR - by) / 1_000;
-        let end = (script.at.as_millis().saturating_add_signed(by + 10 * HOUR) + 500) / 1_000;
-        script.expect(&[
+fn setting_the_clock_moves_only_absolute_deadlines() {
+    for shift in [-8 * HOUR, -HOUR, HOUR, 8 * HOUR] {
+        let mut runner = runner_with_unix_time();
+        let until = unix(&runner, 10 * HOUR);
+        runner.run("SET after v EX 36000");
+        runner.run(&format!("SET until v PXAT {until}"));
+        set_unix(&mut runner, shift);
+        let ttl = (10 * HOUR - shift) / 1_000;
+        let end = (runner.at.as_millis().saturating_add_signed(shift + 10 * HOUR) + 500) / 1_000;
+        runner.expect(&[
             ("TTL after", ":36000"),
-            ("TTL until", &format!(":{left}")),
+            ("TTL until", &format!(":{ttl}")),
             ("PEXPIRETIME until", &format!(":{until}")),
             ("EXPIRETIME after", &format!(":{end}")),
         ]);
-        let soon = unix(&script, by + 600_000);
-        script.expect(&[(&format!("SET s v PXAT {soon}"), "+OK"), ("TTL s", ":600")]);
-        script.wait(600_000);
-        script.expect(&[("EXISTS s after until", ":2")]);
+        let soon = unix(&runner, shift + 600_000);
+        runner.expect(&[(&format!("SET s v PXAT {soon}"), "+OK"), ("TTL s", ":600")]);
+        runner.wait(600_000);
+        runner.expect(&[("EXISTS s after until", ":2")]);
     }
 }
 
 #[test]
-fn what_a_clock_that_is_set_forward_jumps_over_goes_at_once() {
-    let mut script = script();
-    let until = unix(&script, HOUR);
-    script.run("SET after v EX 3600");
-    script.run(&format!("SET until v PXAT {until}"));
-    set_unix(&mut script, 2 * HOUR);
-    script.expect(&[("KEYS *", "*[$after]"), ("DBSIZE", ":1")]);
-    assert_eq!(script.keyspace.next_deadline().map(Timestamp::as_millis), Some(until));
-    set_unix(&mut script, 0);
-    script.expect(&[("EXISTS until", ":0")]);
+fn setting_the_clock_forward_expires_keys_immediately() {
+    let mut runner = runner_with_unix_time();
+    let until = unix(&runner, HOUR);
+    runner.run("SET after v EX 3600");
+    runner.run(&format!("SET until v PXAT {until}"));
+    set_unix(&mut runner, 2 * HOUR);
+    runner.expect(&[("KEYS *", "*[$after]"), ("DBSIZE", ":1")]);
+    assert_eq!(runner.keyspace.next_deadline().map(Timestamp::as_millis), Some(until));
+    set_unix(&mut runner, 0);
+    runner.expect(&[("EXISTS until", ":0")]);
 }
 
 #[test]
-fn a_clock_that_is_set_back_brings_nothing_back() {
-    let mut script = script();
+fn setting_the_clock_back_revives_no_key() {
+    let mut runner = runner_with_unix_time();
     for key in 0..2_500 {
-        let until = unix(&script, HOUR);
-        script.run(&format!("SET k{key} v PXAT {until}"));
+        let until = unix(&runner, HOUR);
+        runner.run(&format!("SET k{key} v PXAT {until}"));
     }
-    set_unix(&mut script, 2 * HOUR);
-    script.expect(&[("DBSIZE", ":0"), ("EXISTS k1 k1100 k2400", ":0")]);
+    set_unix(&mut runner, 2 * HOUR);
+    runner.expect(&[("DBSIZE", ":0"), ("EXISTS k1 k1100 k2400", ":0")]);
     // At first there are keys that no entry has removed yet.
     for _ in 0..4 {
-        set_unix(&mut script, 0);
-        script.expect(&[("DBSIZE", ":0"), ("EXISTS k1 k1100 k2400", ":0")]);
+        set_unix(&mut runner, 0);
+        runner.expect(&[("DBSIZE", ":0"), ("EXISTS k1 k1100 k2400", ":0")]);
     }
-    assert_eq!(script.keyspace.offset(), Some(UnixOffset::default()));
+    assert_eq!(runner.keyspace.offset(), Some(UnixOffset::default()));
 }
 
 #[test]
 fn a_deadline_keeps_its_kind_wherever_the_key_goes() {
-    let mut script = script();
-    let until = unix(&script, 10 * HOUR);
-    script.run("SET after v EX 36000");
-    script.run(&format!("SET until v PXAT {until}"));
+    let mut runner = runner_with_unix_time();
+    let until = unix(&runner, 10 * HOUR);
+    runner.run("SET after v EX 36000");
+    runner.run(&format!("SET until v PXAT {until}"));
     for request in [
         "COPY after after-copy",
         "COPY until until-copy",
@@ -106,26 +106,26 @@ fn a_deadline_keeps_its_kind_wherever_the_key_goes() {
         "APPEND until-moved w",
         "GETEX after-moved",
     ] {
-        script.run(request);
+        runner.run(request);
     }
-    set_unix(&mut script, HOUR);
-    for (key, left) in [("after", ":36000"), ("until", ":32400")] {
+    set_unix(&mut runner, HOUR);
+    for (key, ttl) in [("after", ":36000"), ("until", ":32400")] {
         let (copy, moved) = (format!("TTL {key}-copy"), format!("TTL {key}-moved"));
-        script.expect(&[(&copy, left), (&moved, left)]);
+        runner.expect(&[(&copy, ttl), (&moved, ttl)]);
     }
-    script.run("GETEX until-copy EX 100");
-    script.run(&format!("GETEX after-copy PXAT {until}"));
-    set_unix(&mut script, 0);
-    script.expect(&[("TTL until-copy", ":100"), ("TTL after-copy", ":36000")]);
+    runner.run("GETEX until-copy EX 100");
+    runner.run(&format!("GETEX after-copy PXAT {until}"));
+    set_unix(&mut runner, 0);
+    runner.expect(&[("TTL until-copy", ":100"), ("TTL after-copy", ":36000")]);
 }
 
 #[test]
-fn deadlines_of_both_kinds_are_compared_as_they_are_now() {
-    let mut script = script();
-    set_unix(&mut script, HOUR);
-    let until = unix(&script, HOUR + 100_000);
-    script.run(&format!("SET k v PXAT {until}"));
-    script.expect(&[
+fn deadlines_of_both_kinds_compare_at_the_current_offset() {
+    let mut runner = runner_with_unix_time();
+    set_unix(&mut runner, HOUR);
+    let until = unix(&runner, HOUR + 100_000);
+    runner.run(&format!("SET k v PXAT {until}"));
+    runner.expect(&[
         ("EXPIRE k 99 GT", ":0"),
         ("EXPIRE k 101 LT", ":0"),
         ("EXPIRE k 101 GT", ":1"),
@@ -136,24 +136,24 @@ fn deadlines_of_both_kinds_are_compared_as_they_are_now() {
 }
 
 #[test]
-fn a_state_that_was_never_told_of_unix_time_takes_its_clock_for_it() {
-    let mut script = Runner::new();
-    let until = unix(&script, HOUR);
-    script.run(&format!("SET k v PXAT {until}"));
-    set_unix(&mut script, -HOUR);
+fn unix_time_defaults_to_the_replicated_clock() {
+    let mut runner = Runner::new();
+    let until = unix(&runner, HOUR);
+    runner.run(&format!("SET k v PXAT {until}"));
+    set_unix(&mut runner, -HOUR);
     // What an earlier version has written keeps the time that it had left.
-    script.expect(&[("TTL k", ":3600")]);
+    runner.expect(&[("TTL k", ":3600")]);
 }
 
 #[test]
-fn every_read_hides_a_key_whose_time_has_passed_and_says_that_the_log_does_not() {
-    let mut script = script();
-    let until = unix(&script, 100);
+fn every_read_hides_an_expired_key_and_reports_it_overdue() {
+    let mut runner = runner_with_unix_time();
+    let until = unix(&runner, 100);
     for request in ["SET s v PX 100", "SADD set a", "SADD other a b", "PEXPIRE set 100"] {
-        script.run(request);
+        runner.run(request);
     }
-    script.run(&format!("SET until v PXAT {until}"));
-    let (before, after) = (script.at, Timestamp::from_millis(until));
+    runner.run(&format!("SET until v PXAT {until}"));
+    let (before, after) = (runner.at, Timestamp::from_millis(until));
     for (request, expected) in [
         ("EXISTS s until", Reply::Integer(0)),
         ("GET s", Reply::Nil),
@@ -165,38 +165,38 @@ fn every_read_hides_a_key_whose_time_has_passed_and_says_that_the_log_does_not()
         ("SISMEMBER set a", Reply::Integer(0)),
         ("OBJECT ENCODING s", Reply::Nil),
     ] {
-        assert!(!read(&script.keyspace, before, request).1, "{request}");
-        assert_eq!(read(&script.keyspace, after, request), (expected, true), "{request}");
+        assert!(!read(&runner.keyspace, before, request).1, "{request}");
+        assert_eq!(read(&runner.keyspace, after, request), (expected, true), "{request}");
     }
-    assert_eq!(read(&script.keyspace, after, "EXISTS other"), (Reply::Integer(1), false));
-    script.wait(100);
-    assert!(!read(&script.keyspace, after, "KEYS *").1, "the log has said it");
+    assert_eq!(read(&runner.keyspace, after, "EXISTS other"), (Reply::Integer(1), false));
+    runner.wait(100);
+    assert!(!read(&runner.keyspace, after, "KEYS *").1, "the log has said it");
 }
 
 #[test]
-fn a_watch_waits_for_what_is_due_and_nothing_else() {
-    let mut script = script();
-    script.run("SET s v PX 100");
-    script.run("SET other v");
+fn watch_waits_only_for_overdue_keys() {
+    let mut runner = runner_with_unix_time();
+    runner.run("SET s v PX 100");
+    runner.run("SET other v");
     let keys = [Bytes::from("s"), Bytes::from("other"), Bytes::from("missing")];
-    let at = script.at;
+    let at = runner.at;
     let later = Timestamp::from_millis(at.as_millis() + 100);
-    assert!(!script.keyspace.has_overdue(at, 0, &keys));
-    assert!(script.keyspace.has_overdue(later, 0, &keys));
-    assert!(!script.keyspace.has_overdue(later, 0, &keys[1..]));
-    assert!(!script.keyspace.has_overdue(later, 1, &keys));
-    script.wait(100);
-    assert!(!script.keyspace.has_overdue(later, 0, &keys));
+    assert!(!runner.keyspace.has_overdue(at, 0, &keys));
+    assert!(runner.keyspace.has_overdue(later, 0, &keys));
+    assert!(!runner.keyspace.has_overdue(later, 0, &keys[1..]));
+    assert!(!runner.keyspace.has_overdue(later, 1, &keys));
+    runner.wait(100);
+    assert!(!runner.keyspace.has_overdue(later, 0, &keys));
 }
 
 #[test]
-fn no_more_time_is_left_than_was_set() {
-    let mut script = script();
-    let early = script.at;
+fn ttl_never_exceeds_the_value_set() {
+    let mut runner = runner_with_unix_time();
+    let early = runner.at;
     // The clock by which a read was confirmed may be behind the one that stamped the entry.
-    script.wait(50);
-    script.run("SET k v PX 1000");
-    for (request, left) in [("PTTL k", 1000), ("TTL k", 1)] {
-        assert_eq!(read(&script.keyspace, early, request).0, Reply::Integer(left));
+    runner.wait(50);
+    runner.run("SET k v PX 1000");
+    for (request, ttl) in [("PTTL k", 1000), ("TTL k", 1)] {
+        assert_eq!(read(&runner.keyspace, early, request).0, Reply::Integer(ttl));
     }
 }

@@ -11,7 +11,7 @@ use crate::rdb::FileReader;
 
 /// Requests that write a key of every type, small and large, and those that show it.
 fn values() -> Vec<(&'static str, String, &'static str)> {
-    let many = |one: fn(usize) -> String| (0..700).map(one).collect::<Vec<_>>().join(" ");
+    let many = |item: fn(usize) -> String| (0..700).map(item).collect::<Vec<_>>().join(" ");
     vec![
         ("text", "SET text \"\\x00 \\xff\"".to_owned(), "GET text"),
         ("list", format!("RPUSH list {}", many(|n| format!("e{n}"))), "LRANGE list 0 -1"),
@@ -28,12 +28,12 @@ fn values() -> Vec<(&'static str, String, &'static str)> {
     ]
 }
 
-fn dump(script: &mut Runner, key: &str) -> Bytes {
-    let Reply::Bulk(payload) = script.reply(&format!("DUMP {key}")) else { panic!("no payload") };
+fn dump(runner: &mut Runner, key: &str) -> Bytes {
+    let Reply::Bulk(payload) = runner.reply(&format!("DUMP {key}")) else { panic!("no payload") };
     payload
 }
 
-fn restore(script: &mut Runner, key: &str, payload: Bytes, options: &str) -> String {
+fn restore(runner: &mut Runner, key: &str, payload: Bytes, options: &str) -> String {
     let mut words = vec!["RESTORE".into(), Bytes::copy_from_slice(key.as_bytes()), "0".into()];
     words.push(payload);
     words.extend(options.split_whitespace().map(|word| Bytes::copy_from_slice(word.as_bytes())));
@@ -41,13 +41,13 @@ fn restore(script: &mut Runner, key: &str, payload: Bytes, options: &str) -> Str
         Err(error) => format!("-{error}"),
         Ok(command) => {
             let request = Request::One(Operation::new(0, command));
-            show(&script.keyspace.apply_request(script.at, &request))
+            show(&runner.keyspace.apply_request(runner.at, &request))
         }
     }
 }
 
 #[test]
-fn each_type_goes_out_and_comes_back() {
+fn every_type_round_trips() {
     let (mut from, mut to) = (Runner::new(), Runner::new());
     from.run("HSET timed stays v");
     for (key, write, read) in values() {
@@ -63,7 +63,7 @@ fn each_type_goes_out_and_comes_back() {
 }
 
 #[test]
-fn a_stream_goes_out_with_its_groups() {
+fn stream_round_trips_with_its_groups() {
     let (mut from, mut to) = (Runner::new(), Runner::new());
     for number in 1..=250 {
         from.run(&format!("XADD s {number} f{} v g {number}", number % 3 / 2));
@@ -86,14 +86,14 @@ fn a_stream_goes_out_with_its_groups() {
 }
 
 #[test]
-fn what_has_expired_is_not_given_out() {
-    let mut script = Runner::new();
-    script.run("HSETEX h PX 10 FIELDS 1 gone v");
-    script.run("HSET h stays v");
-    script.at = script.at.saturating_add(std::time::Duration::from_millis(10));
-    let payload = dump(&mut script, "h");
-    assert_eq!(restore(&mut script, "copy", payload, ""), "+OK");
-    script.expect(&[("HGETALL copy", "%[$stays, $v]"), ("DUMP none", "nil")]);
+fn expired_fields_are_not_dumped() {
+    let mut runner = Runner::new();
+    runner.run("HSETEX h PX 10 FIELDS 1 gone v");
+    runner.run("HSET h stays v");
+    runner.at = runner.at.saturating_add(std::time::Duration::from_millis(10));
+    let payload = dump(&mut runner, "h");
+    assert_eq!(restore(&mut runner, "copy", payload, ""), "+OK");
+    runner.expect(&[("HGETALL copy", "%[$stays, $v]"), ("DUMP none", "nil")]);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use super::bound::Log;
-use super::memory::{agreement, limited};
+use super::memory::{agreement, limited_runner};
 use super::property::{check_invariants, entries, step};
 use super::runner::{Runner, words};
 use super::snapshot::{chunks, restore};
@@ -19,15 +19,15 @@ use crate::command::{Action, Command, Entry, Level, Operation, Reply, Request};
 use crate::keyspace::{Keyspace, Limits, Seen, What};
 
 fn cache(policy: &str) -> Runner {
-    let mut script = limited();
-    assert_eq!(script.run(&format!("QUORATE.SET eviction_policy {policy}")), "+OK");
-    script
+    let mut runner = limited_runner();
+    assert_eq!(runner.run(&format!("QUORATE.SET eviction_policy {policy}")), "+OK");
+    runner
 }
 
 /// A read as a node answers it, outside the log.
-fn read(script: &Runner, line: &str) -> Reply {
+fn read(runner: &Runner, line: &str) -> Reply {
     let request = Request::One(Operation::new(0, Command::parse(&words(line)).unwrap()));
-    script.keyspace.answer(script.at, &request, &mut Seen::default()).reply()
+    runner.keyspace.answer(runner.at, &request, &mut Seen::default()).reply()
 }
 
 fn choose(keyspace: &Keyspace, bytes: u64) -> Vec<Victim> {
@@ -39,64 +39,64 @@ fn names(victims: &[Victim]) -> Vec<String> {
 }
 
 #[test]
-fn each_policy_takes_writes_at_the_limit_and_keeps_it() {
+fn each_policy_accepts_writes_and_stays_within_the_limit() {
     let value = "v".repeat(500);
     for policy in ["lru", "lfu", "random"]
         .into_iter()
         .flat_map(|by| [("allkeys", by), ("volatile", by)])
         .chain([("volatile", "ttl")])
     {
-        let mut script = cache(&format!("{}-{}", policy.0, policy.1));
-        script.expect(&[("SET lasting v", "+OK"), ("HSET roomcaches a b", ":1")]);
+        let mut runner = cache(&format!("{}-{}", policy.0, policy.1));
+        runner.expect(&[("SET lasting v", "+OK"), ("HSET roomcaches a b", ":1")]);
         for number in 0..300 {
-            assert_eq!(script.run(&format!("SET k{number} {value} EX {}", 900 - number)), "+OK");
-            assert_eq!(script.run(&format!("EXISTS k{number}")), ":1", "the new key stays");
-            let usage = script.keyspace.usage();
+            assert_eq!(runner.run(&format!("SET k{number} {value} EX {}", 900 - number)), "+OK");
+            assert_eq!(runner.run(&format!("EXISTS k{number}")), ":1", "the new key stays");
+            let usage = runner.keyspace.usage();
             assert!(Some(usage.used) <= usage.limit, "{policy:?}");
         }
-        assert!(script.keyspace.take_evicted() > 200);
-        assert_eq!(script.run("EXISTS roomcaches"), ":1");
-        assert!(policy.0 == "allkeys" || script.run("EXISTS lasting") == ":1");
-        check_invariants(&script.keyspace);
+        assert!(runner.keyspace.take_evicted() > 200);
+        assert_eq!(runner.run("EXISTS roomcaches"), ":1");
+        assert!(policy.0 == "allkeys" || runner.run("EXISTS lasting") == ":1");
+        check_invariants(&runner.keyspace);
     }
 }
 
 #[test]
 fn a_write_that_eviction_cannot_help_is_refused_and_evicts_nothing() {
-    let mut script = cache("volatile-lru");
-    script.expect(&[("SET small v EX 100", "+OK"), ("SETRANGE large 60000 x", ":60001")]);
-    assert!(script.run("SETRANGE more 30000 x").starts_with("-OOM "));
-    script.expect(&[("QUORATE.SET eviction_policy allkeys-lru", "+OK")]);
-    assert!(script.run("SETRANGE huge 70000 x").starts_with("-OOM "));
-    script.expect(&[("DBSIZE", ":2"), ("SETRANGE more 30000 x", ":30001"), ("EXISTS large", ":0")]);
+    let mut runner = cache("volatile-lru");
+    runner.expect(&[("SET small v EX 100", "+OK"), ("SETRANGE large 60000 x", ":60001")]);
+    assert!(runner.run("SETRANGE more 30000 x").starts_with("-OOM "));
+    runner.expect(&[("QUORATE.SET eviction_policy allkeys-lru", "+OK")]);
+    assert!(runner.run("SETRANGE huge 70000 x").starts_with("-OOM "));
+    runner.expect(&[("DBSIZE", ":2"), ("SETRANGE more 30000 x", ":30001"), ("EXISTS large", ":0")]);
 }
 
 #[test]
 fn many_small_keys_do_not_let_a_large_write_pass_the_limit() {
-    let mut script = cache("volatile-lru");
-    script.expect(&[("QUORATE.SET state_max 1MiB", "+OK"), ("SETRANGE large 700000 x", ":700001")]);
+    let mut runner = cache("volatile-lru");
+    runner.expect(&[("QUORATE.SET state_max 1MiB", "+OK"), ("SETRANGE large 700000 x", ":700001")]);
     for number in 0..600 {
-        assert_eq!(script.run(&format!("SET k{number} v EX 100")), "+OK");
+        assert_eq!(runner.run(&format!("SET k{number} v EX 100")), "+OK");
     }
-    assert!(script.run("COPY large more").starts_with("-OOM "));
-    script.expect(&[("DBSIZE", ":601")]);
+    assert!(runner.run("COPY large more").starts_with("-OOM "));
+    runner.expect(&[("DBSIZE", ":601")]);
 }
 
 #[test]
 fn the_leader_chooses_by_the_policy() {
     for (policy, first) in [("allkeys-lru", "k7"), ("allkeys-lfu", "k3"), ("volatile-ttl", "k19")] {
-        let mut script = cache(policy);
+        let mut runner = cache(policy);
         for number in 0..20 {
-            script.run(&format!("SET k{number} v EX {}", 900 - number));
+            runner.run(&format!("SET k{number} v EX {}", 900 - number));
         }
         for number in [7].into_iter().chain((0..20).filter(|it| ![3, 7].contains(it))) {
-            script.wait(10);
-            (0..50).for_each(|_| drop(read(&script, &format!("GET k{number}"))));
+            runner.wait(10);
+            (0..50).for_each(|_| drop(read(&runner, &format!("GET k{number}"))));
         }
-        read(&script, "GET k3");
-        script.wait(10);
-        read(&script, "TTL k7");
-        assert_eq!(names(&choose(&script.keyspace, 1)), [first], "{policy}");
+        read(&runner, "GET k3");
+        runner.wait(10);
+        read(&runner, "TTL k7");
+        assert_eq!(names(&choose(&runner.keyspace, 1)), [first], "{policy}");
     }
 }
 
@@ -107,67 +107,67 @@ fn a_key_that_was_bound_or_written_after_the_choice_stays() {
     let session = log.open(1);
     let lines = ["QUORATE.SET eviction_policy allkeys-random", "SADD set m", "SET a v", "SET b v"];
     for line in lines {
-        log.ask(session, Binding::None, 0, line);
+        log.execute(session, Binding::None, 0, line);
     }
-    log.ask(session, Binding::Node, 0, "SET bound v");
+    log.execute(session, Binding::Node, 0, "SET bound v");
     let mut victims = choose(&log.keyspace, 1 << 20);
     assert_eq!(
         BTreeSet::from_iter(names(&victims)),
         BTreeSet::from(["a", "b", "set"].map(String::from))
     );
 
-    log.ask(session, Binding::Node, 0, "SADD set own");
-    log.ask(session, Binding::None, 0, "SET a w");
+    log.execute(session, Binding::Node, 0, "SADD set own");
+    log.execute(session, Binding::None, 0, "SET a w");
     // Also where binding it has left its revision as it was.
     let revision = log.keyspace.live(0, b"set").unwrap().revision;
     victims.push(Victim { database: 0, key: "set".into(), revision });
     victims.push(Victim { database: 200, key: "b".into(), revision });
     log.keyspace.set_flags("Ee".parse().unwrap());
-    let told = log.append(Action::Evict(victims)).notifications;
+    let events = log.append(Action::Evict(victims)).notifications;
     assert_eq!(
-        told.iter().map(|it| (&*it.key, it.what)).collect::<Vec<_>>(),
+        events.iter().map(|it| (&*it.key, it.what)).collect::<Vec<_>>(),
         [(&b"b"[..], What::Evicted)]
     );
-    assert_eq!(log.ask(session, Binding::None, 0, "EXISTS set a b bound"), Reply::Integer(3));
+    assert_eq!(log.execute(session, Binding::None, 0, "EXISTS set a b bound"), Reply::Integer(3));
 }
 
 #[test]
 fn a_watch_sees_an_eviction() {
-    let mut script = cache("allkeys-lru");
-    script.run("SET k v");
-    let watched = script.watch(&["k"]);
-    let action = Action::Evict(choose(&script.keyspace, 1));
-    script.keyspace.apply(2, &Entry { at: script.at, action });
-    assert_eq!(script.exec(watched, &["SET other v"]), super::runner::show(&Reply::NilArray));
+    let mut runner = cache("allkeys-lru");
+    runner.run("SET k v");
+    let watched = runner.watch(&["k"]);
+    let action = Action::Evict(choose(&runner.keyspace, 1));
+    runner.keyspace.apply(2, &Entry { at: runner.at, action });
+    assert_eq!(runner.exec(watched, &["SET other v"]), super::runner::show(&Reply::NilArray));
 }
 
 #[test]
-fn idle_time_and_frequency_are_real_or_an_error() {
-    let mut script = limited();
-    script.run("SET old v");
-    let is_error = |script: &Runner, line| matches!(read(script, line), Reply::Error(_));
-    assert!(is_error(&script, "OBJECT IDLETIME old") && is_error(&script, "OBJECT FREQ old"));
-    script.expect(&[("QUORATE.SET eviction_policy allkeys-lru", "+OK"), ("SET k v", "+OK")]);
-    script.wait(7_000);
-    assert_eq!(read(&script, "OBJECT IDLETIME k"), Reply::Integer(7));
-    assert!(is_error(&script, "OBJECT IDLETIME old") && is_error(&script, "OBJECT FREQ k"));
-    assert!(script.exec(Vec::new(), &["DEL x", "OBJECT IDLETIME k"]).contains("is not told"));
-    read(&script, "GET k");
-    assert_eq!(read(&script, "OBJECT IDLETIME k"), Reply::Integer(0));
-    assert_eq!(script.keyspace.take_unreported().len(), 1);
+fn idle_time_and_frequency_fail_unless_tracked() {
+    let mut runner = limited_runner();
+    runner.run("SET old v");
+    let is_error = |runner: &Runner, line| matches!(read(runner, line), Reply::Error(_));
+    assert!(is_error(&runner, "OBJECT IDLETIME old") && is_error(&runner, "OBJECT FREQ old"));
+    runner.expect(&[("QUORATE.SET eviction_policy allkeys-lru", "+OK"), ("SET k v", "+OK")]);
+    runner.wait(7_000);
+    assert_eq!(read(&runner, "OBJECT IDLETIME k"), Reply::Integer(7));
+    assert!(is_error(&runner, "OBJECT IDLETIME old") && is_error(&runner, "OBJECT FREQ k"));
+    assert!(runner.exec(Vec::new(), &["DEL x", "OBJECT IDLETIME k"]).contains("is not told"));
+    read(&runner, "GET k");
+    assert_eq!(read(&runner, "OBJECT IDLETIME k"), Reply::Integer(0));
+    assert_eq!(runner.keyspace.take_unreported().len(), 1);
 
-    script.expect(&[("QUORATE.SET eviction_policy allkeys-lfu", "+OK"), ("SET n v", "+OK")]);
-    assert_eq!(read(&script, "OBJECT FREQ n"), Reply::Integer(5));
-    read(&script, "GET n");
-    assert_eq!(read(&script, "OBJECT FREQ n"), Reply::Integer(6));
-    script.wait(120_000);
-    assert_eq!(read(&script, "OBJECT FREQ n"), Reply::Integer(4));
+    runner.expect(&[("QUORATE.SET eviction_policy allkeys-lfu", "+OK"), ("SET n v", "+OK")]);
+    assert_eq!(read(&runner, "OBJECT FREQ n"), Reply::Integer(5));
+    read(&runner, "GET n");
+    assert_eq!(read(&runner, "OBJECT FREQ n"), Reply::Integer(6));
+    runner.wait(120_000);
+    assert_eq!(read(&runner, "OBJECT FREQ n"), Reply::Integer(4));
 
-    script.keyspace = Keyspace::at_start_of_log(Limits::default());
-    script.run("SET k v");
-    assert_eq!(script.keyspace.level(), Level::V0_2);
-    assert!(is_error(&script, "OBJECT IDLETIME k"));
-    assert!(script.exec(Vec::new(), &["DEL x", "OBJECT IDLETIME k"]).ends_with(":0]"));
+    runner.keyspace = Keyspace::at_start_of_log(Limits::default());
+    runner.run("SET k v");
+    assert_eq!(runner.keyspace.level(), Level::V0_2);
+    assert!(is_error(&runner, "OBJECT IDLETIME k"));
+    assert!(runner.exec(Vec::new(), &["DEL x", "OBJECT IDLETIME k"]).ends_with(":0]"));
 }
 
 proptest! {
@@ -181,8 +181,8 @@ proptest! {
         one.apply(0, &agreement(limit));
         one.cluster(&ClusterCommand::Set(vec![(Setting::EvictionPolicy, policy)])).unwrap();
         let records = |keyspace: &Keyspace| -> BTreeMap<_, _> {
-            let homes = keyspace.databases.iter().enumerate();
-            let all = homes.flat_map(|(number, home)| home.iter().map(move |it| (number, it)));
+            let databases = keyspace.databases.iter().enumerate();
+            let all = databases.flat_map(|(number, db)| db.iter().map(move |it| (number, it)));
             all.map(|(number, (key, record))| ((key.bytes(), number), record.revision)).collect()
         };
         for (index, entry) in (1..).zip(entries(&steps)) {

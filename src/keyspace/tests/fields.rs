@@ -17,36 +17,36 @@ use crate::time::Timestamp;
 const HOUR: i64 = 3_600_000;
 
 #[test]
-fn a_clock_that_is_set_moves_absolute_deadlines_of_fields_and_no_others() {
-    let mut script = Runner::new();
-    set_unix(&mut script, 0);
-    let until = script.at.as_millis() + 10 * HOUR.unsigned_abs();
-    script.run("HSETEX h EX 36000 FIELDS 1 after v");
-    script.run(&format!("HSETEX h PXAT {until} FIELDS 1 until v"));
-    script.run("HSET h stays v");
-    set_unix(&mut script, HOUR);
-    script.expect(&[
+fn clock_change_moves_only_absolute_field_deadlines() {
+    let mut runner = Runner::new();
+    set_unix(&mut runner, 0);
+    let until = runner.at.as_millis() + 10 * HOUR.unsigned_abs();
+    runner.run("HSETEX h EX 36000 FIELDS 1 after v");
+    runner.run(&format!("HSETEX h PXAT {until} FIELDS 1 until v"));
+    runner.run("HSET h stays v");
+    set_unix(&mut runner, HOUR);
+    runner.expect(&[
         ("HTTL h FIELDS 3 after until stays", "*[:36000, :32400, :-1]"),
         ("HPEXPIRETIME h FIELDS 1 until", &format!("*[:{until}]")),
     ]);
-    set_unix(&mut script, 11 * HOUR);
-    script.expect(&[("HKEYS h", "*[$after, $stays]"), ("HLEN h", ":2")]);
-    set_unix(&mut script, 0);
-    script.expect(&[("HEXISTS h until", ":0"), ("HTTL h FIELDS 1 after", "*[:36000]")]);
-    assert_eq!(script.keyspace.next_deadline(), Some(Timestamp::from_millis(until)));
+    set_unix(&mut runner, 11 * HOUR);
+    runner.expect(&[("HKEYS h", "*[$after, $stays]"), ("HLEN h", ":2")]);
+    set_unix(&mut runner, 0);
+    runner.expect(&[("HEXISTS h until", ":0"), ("HTTL h FIELDS 1 after", "*[:36000]")]);
+    assert_eq!(runner.keyspace.next_deadline(), Some(Timestamp::from_millis(until)));
 }
 
 #[test]
-fn due_fields_are_hidden_at_once_and_removed_piece_by_piece() {
-    let mut script = Runner::new();
-    script.keyspace.set_flags("KEA".parse().unwrap());
+fn expired_fields_are_hidden_at_once_and_removed_incrementally() {
+    let mut runner = Runner::new();
+    runner.keyspace.set_flags("KEA".parse().unwrap());
     let pairs: Vec<_> = (0..2_500).map(|number| format!("f{number} v")).collect();
-    script.run(&format!("HSETEX h PX 10 FIELDS 2500 {}", pairs.join(" ")));
-    script.run(&format!("HSETEX all PX 20 FIELDS 2500 {}", pairs.join(" ")));
-    script.run("HSET h stays v");
-    script.keyspace.take_notifications();
-    script.wait(10);
-    script.expect(&[
+    runner.run(&format!("HSETEX h PX 10 FIELDS 2500 {}", pairs.join(" ")));
+    runner.run(&format!("HSETEX all PX 20 FIELDS 2500 {}", pairs.join(" ")));
+    runner.run("HSET h stays v");
+    runner.keyspace.take_notifications();
+    runner.wait(10);
+    runner.expect(&[
         ("HLEN h", ":1"),
         ("HGETALL h", "%[$stays, $v]"),
         ("HRANDFIELD h", "$stays"),
@@ -54,33 +54,33 @@ fn due_fields_are_hidden_at_once_and_removed_piece_by_piece() {
         ("HTTL h FIELDS 1 f7", "*[:-2]"),
     ]);
     for _ in 0..3 {
-        script.wait(0);
+        runner.wait(0);
     }
-    script.wait(10);
-    script.expect(&[("EXISTS all", ":0"), ("DBSIZE", ":1"), ("HGET all f7", "nil")]);
-    script.expect(&[("HSETNX all f7 w", ":1"), ("HGETALL all", "%[$f7, $w]")]);
-    assert_eq!(script.keyspace.next_deadline(), None);
+    runner.wait(10);
+    runner.expect(&[("EXISTS all", ":0"), ("DBSIZE", ":1"), ("HGET all f7", "nil")]);
+    runner.expect(&[("HSETNX all f7 w", ":1"), ("HGETALL all", "%[$f7, $w]")]);
+    assert_eq!(runner.keyspace.next_deadline(), None);
 }
 
 #[test]
-fn a_field_that_is_due_is_new_for_whoever_writes_it() {
-    let mut script = Runner::new();
+fn writes_treat_an_expired_field_as_missing() {
+    let mut runner = Runner::new();
     let pairs: Vec<_> = (0..1_100).map(|number| format!("f{number:04} 5")).collect();
-    script.run(&format!("HSETEX h PX 10 FIELDS 1100 {}", pairs.join(" ")));
-    script.run("HSET h stays v");
-    script.at = script.at.saturating_add(std::time::Duration::from_millis(10));
+    runner.run(&format!("HSETEX h PX 10 FIELDS 1100 {}", pairs.join(" ")));
+    runner.run("HSET h stays v");
+    runner.at = runner.at.saturating_add(std::time::Duration::from_millis(10));
     // The first entry leaves a hundred fields for the next, whose names come last.
-    script.expect(&[("HINCRBY h f1099 1", ":1"), ("HTTL h FIELDS 1 f1099", "*[:-1]")]);
-    script.expect(&[("HLEN h", ":2")]);
+    runner.expect(&[("HINCRBY h f1099 1", ":1"), ("HTTL h FIELDS 1 f1099", "*[:-1]")]);
+    runner.expect(&[("HLEN h", ":2")]);
 }
 
 #[test]
-fn a_read_that_hides_a_field_says_that_the_log_does_not() {
-    let mut script = Runner::new();
-    script.run("HSET h f v g w");
-    script.run("HPEXPIRE h 100 FIELDS 1 f");
-    script.run("HSETEX gone PX 100 FIELDS 1 f v");
-    let (before, after) = (script.at, Timestamp::from_millis(script.at.as_millis() + 100));
+fn read_reports_field_expiry_that_is_not_yet_in_the_log() {
+    let mut runner = Runner::new();
+    runner.run("HSET h f v g w");
+    runner.run("HPEXPIRE h 100 FIELDS 1 f");
+    runner.run("HSETEX gone PX 100 FIELDS 1 f v");
+    let (before, after) = (runner.at, Timestamp::from_millis(runner.at.as_millis() + 100));
     for (request, expected) in [
         ("HGET h f", Reply::Nil),
         ("HLEN h", Reply::Integer(1)),
@@ -89,33 +89,33 @@ fn a_read_that_hides_a_field_says_that_the_log_does_not() {
         ("DBSIZE", Reply::Integer(1)),
         ("KEYS g*", Reply::Array(vec![])),
     ] {
-        assert!(!read(&script.keyspace, before, request).1, "{request}");
-        assert_eq!(read(&script.keyspace, after, request), (expected, true), "{request}");
+        assert!(!read(&runner.keyspace, before, request).1, "{request}");
+        assert_eq!(read(&runner.keyspace, after, request), (expected, true), "{request}");
     }
-    assert!(script.keyspace.has_overdue(after, 0, &["h".into()]), "a watch waits for it");
-    script.wait(100);
-    assert!(!read(&script.keyspace, after, "HLEN h").1, "the log has said it");
-    assert!(!script.keyspace.has_overdue(after, 0, &["h".into()]));
+    assert!(runner.keyspace.has_overdue(after, 0, &["h".into()]), "a watch waits for it");
+    runner.wait(100);
+    assert!(!read(&runner.keyspace, after, "HLEN h").1, "the log has said it");
+    assert!(!runner.keyspace.has_overdue(after, 0, &["h".into()]));
 }
 
 #[test]
-fn a_field_that_expires_is_nobodys() {
+fn expired_field_loses_its_owner() {
     let mut log = Log::new();
     let node = log.open(1);
     let client = Binding::Client(1);
-    log.ask(node, client, 0, "HSETEX h PX 5 FIELDS 2 a 1 b 2");
-    log.ask(node, client, 0, "HSET h c 3");
-    let taken = chunks(&log.keyspace);
-    log.keyspace = restore(&taken).unwrap();
-    assert_eq!(chunks(&log.keyspace), taken);
+    log.execute(node, client, 0, "HSETEX h PX 5 FIELDS 2 a 1 b 2");
+    log.execute(node, client, 0, "HSET h c 3");
+    let snapshot = chunks(&log.keyspace);
+    log.keyspace = restore(&snapshot).unwrap();
+    assert_eq!(chunks(&log.keyspace), snapshot);
     let bound = log.keyspace.bound_by(node);
-    let is_timed = |taken: &&Taken| matches!(taken.what, TakenWhat::TimedField { .. });
+    let is_timed = |item: &&Taken| matches!(item.what, TakenWhat::TimedField { .. });
     assert_eq!(bound[0].1.iter().filter(is_timed).count(), 2, "it comes back with its deadline");
     log.wait(5);
-    assert_eq!(show(&log.ask(node, Binding::None, 0, "HGETALL h")), "%[$c, $3]");
-    let taken = log.release(node, 1).taken;
-    assert_eq!(taken[0].1.len(), 1);
-    assert_eq!(show(&log.ask(node, Binding::None, 0, "EXISTS h")), ":0");
+    assert_eq!(show(&log.execute(node, Binding::None, 0, "HGETALL h")), "%[$c, $3]");
+    let released = log.release(node, 1).taken;
+    assert_eq!(released[0].1.len(), 1);
+    assert_eq!(show(&log.execute(node, Binding::None, 0, "EXISTS h")), ":0");
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn operation(line: &str) -> Operation {
     Operation::new(0, Command::parse(&words).unwrap())
 }
 
-fn ask(keyspace: &mut Keyspace, line: &str) -> Reply {
+fn run(keyspace: &mut Keyspace, line: &str) -> Reply {
     keyspace.apply_request(Timestamp::ZERO, &Request::One(operation(line)))
 }
 
@@ -23,7 +23,7 @@ fn filled() -> Keyspace {
     let mut keyspace = Keyspace::new(Limits::default());
     let mut fill = |verb: &str, element: &dyn Fn(usize) -> String| {
         let elements: Vec<_> = (0..ELEMENTS).map(element).collect();
-        ask(&mut keyspace, &format!("{verb} {}", elements.join(" ")));
+        run(&mut keyspace, &format!("{verb} {}", elements.join(" ")));
     };
     fill("SADD s", &|number| number.to_string());
     fill("SADD t", &|number| format!("x{number} {number}"));
@@ -31,16 +31,16 @@ fn filled() -> Keyspace {
     fill("RPUSH l", &|number| number.to_string());
     fill("ZADD z", &|number| format!("{number} m{number}"));
     fill("MSET", &|number| format!("key:{number} v"));
-    ask(&mut keyspace, "SETBIT bits 7999999 1");
-    ask(&mut keyspace, &format!("MSET one {} two {}", "ab".repeat(1000), "ba".repeat(1500)));
+    run(&mut keyspace, "SETBIT bits 7999999 1");
+    run(&mut keyspace, &format!("MSET one {} two {}", "ab".repeat(1000), "ba".repeat(1500)));
     keyspace
 }
 
 /// Completes an answer; gives in how many pieces.
 fn complete(mut answer: Answer) -> (Reply, usize) {
-    for pieces in 1.. {
+    for steps in 1.. {
         match answer.go_on() {
-            ControlFlow::Break(reply) => return (reply, pieces),
+            ControlFlow::Break(reply) => return (reply, steps),
             ControlFlow::Continue(rest) => answer = rest,
         }
     }
@@ -48,7 +48,7 @@ fn complete(mut answer: Answer) -> (Reply, usize) {
 }
 
 #[test]
-fn a_large_answer_comes_in_pieces_and_is_that_of_its_instant() {
+fn large_reply_is_built_in_steps_and_ignores_later_writes() {
     let reads = [
         "SMEMBERS s",
         "SUNION s t",
@@ -87,7 +87,7 @@ fn a_large_answer_comes_in_pieces_and_is_that_of_its_instant() {
     for read in reads {
         let mut keyspace = filled();
         let request = Request::One(operation(read));
-        let whole = keyspace.read_request(Timestamp::ZERO, &request, None);
+        let expected = keyspace.read_request(Timestamp::ZERO, &request, None);
         let answer = keyspace.answer(Timestamp::ZERO, &request, &mut Seen::default());
         for write in [
             "SADD s new",
@@ -103,13 +103,13 @@ fn a_large_answer_comes_in_pieces_and_is_that_of_its_instant() {
             "APPEND one b",
             "SET new v",
         ] {
-            ask(&mut keyspace, write);
+            run(&mut keyspace, write);
         }
-        let (reply, pieces) = complete(answer);
-        assert_eq!(reply, whole, "{read}");
-        assert!(pieces > 2, "{read}: {pieces} pieces");
-        ask(&mut keyspace, "FLUSHALL");
-        assert_ne!(keyspace.read_request(Timestamp::ZERO, &request, None), whole, "{read}");
+        let (reply, steps) = complete(answer);
+        assert_eq!(reply, expected, "{read}");
+        assert!(steps > 2, "{read}: {steps} pieces");
+        run(&mut keyspace, "FLUSHALL");
+        assert_ne!(keyspace.read_request(Timestamp::ZERO, &request, None), expected, "{read}");
     }
 }
 
@@ -120,22 +120,21 @@ fn a_transaction_of_large_answers_keeps_their_order() {
         ["GET key:1", "SMEMBERS s", "GET key:2", "LRANGE l 0 -1", "GET none"].map(operation);
     let replies = operations.each_ref().map(|operation| keyspace.read(Timestamp::ZERO, operation));
     let request = Request::Transaction { watched: Vec::new(), operations: operations.into() };
-    let (reply, pieces) =
-        complete(keyspace.answer(Timestamp::ZERO, &request, &mut Seen::default()));
+    let (reply, steps) = complete(keyspace.answer(Timestamp::ZERO, &request, &mut Seen::default()));
     assert_eq!(reply, Reply::Array(replies.into()));
-    assert!(pieces > 10);
+    assert!(steps > 10);
 }
 
 #[test]
 fn a_small_answer_is_ready_and_shares_nothing() {
     let mut keyspace = Keyspace::new(Limits::default());
-    ask(&mut keyspace, "SADD s a b");
+    run(&mut keyspace, "SADD s a b");
     let request = Request::One(operation("SMEMBERS s"));
     assert_eq!(complete(keyspace.answer(Timestamp::ZERO, &request, &mut Seen::default())).1, 1);
 }
 
 #[test]
-fn what_is_large_is_handed_out_to_be_freed_elsewhere() {
+fn large_removed_values_are_returned_for_deferred_freeing() {
     let removals = [
         "DEL s",
         "UNLINK h",
@@ -155,32 +154,32 @@ fn what_is_large_is_handed_out_to_be_freed_elsewhere() {
     ];
     for removal in removals {
         let mut keyspace = filled();
-        ask(&mut keyspace, removal);
+        run(&mut keyspace, removal);
         assert!(keyspace.take_removed().is_large(), "{removal}");
         assert!(!keyspace.take_removed().is_large(), "it is taken once");
-        ask(&mut keyspace, "DEL key:1");
+        run(&mut keyspace, "DEL key:1");
         assert!(!keyspace.take_removed().is_large());
     }
     let mut keyspace = filled();
-    ask(&mut keyspace, "PEXPIRE h 1000");
+    run(&mut keyspace, "PEXPIRE h 1000");
     keyspace.apply_request(Timestamp::from_millis(1000), &Request::One(operation("GET none")));
     assert!(keyspace.take_removed().is_large(), "what has expired");
 }
 
 #[test]
-fn reads_of_one_entry_have_a_bounded_number_of_elements_and_writes_go_on() {
+fn element_limit_of_an_entry_rejects_reads_but_not_writes() {
     let mut keyspace = filled();
     let operations = ["LPOP l", "LRANGE l 0 -1", "LPOP l"].map(operation).into();
     let request = Request::Transaction { watched: Vec::new(), operations };
     let mut ask = |elements| {
-        keyspace.elements = elements;
+        keyspace.reply_elements = elements;
         keyspace.request(None, &request, &mut Effects::default())
     };
     let bulk = |text: &'static str| Reply::Bulk(text.into());
     let refused = Reply::Array(vec![bulk("0"), too_many_elements(), bulk("1")]);
     assert_eq!(ask(ELEMENTS_MAX + 1), refused);
     assert!(matches!(ask(0), Reply::Array(replies) if matches!(replies[1], Reply::Array(_))));
-    assert!(keyspace.elements >= ELEMENTS - 4);
+    assert!(keyspace.reply_elements >= ELEMENTS - 4);
 }
 
 /// What a request is estimated at.
@@ -191,7 +190,7 @@ fn effort(keyspace: &Keyspace, line: &str) -> usize {
 }
 
 #[test]
-fn what_looks_at_many_elements_is_known_before() {
+fn commands_visiting_many_elements_have_high_effort() {
     let keyspace = filled();
     let words = |verb: &str| format!("{verb}{}", " x y".repeat(ELEMENTS));
     for line in [
@@ -238,7 +237,7 @@ fn what_looks_at_many_elements_is_known_before() {
 }
 
 #[test]
-fn what_looks_at_few_elements_of_a_large_collection_is_no_effort() {
+fn commands_visiting_few_elements_have_low_effort() {
     let keyspace = filled();
     for line in [
         "SADD s new",
@@ -274,23 +273,23 @@ fn what_looks_at_few_elements_of_a_large_collection_is_no_effort() {
 }
 
 #[test]
-fn a_sort_that_would_give_too_much_is_refused_before_it_begins() {
+fn oversized_sort_is_refused_up_front() {
     let mut keyspace = filled();
     let gets = " GET #".repeat(ELEMENTS_MAX / ELEMENTS + 1);
     for line in [format!("SORT l{gets}"), format!("SORT l STORE d{gets}")] {
-        let Reply::Error(error) = ask(&mut keyspace, &line) else { panic!("it is refused") };
+        let Reply::Error(error) = run(&mut keyspace, &line) else { panic!("it is refused") };
         assert!(error.to_string().ends_with("exceeds the limit of 33554432; use LIMIT"), "{error}");
     }
-    let some = ask(&mut keyspace, &format!("SORT l LIMIT 0 2{gets}"));
+    let reply = run(&mut keyspace, &format!("SORT l LIMIT 0 2{gets}"));
     assert!(
-        matches!(some, Reply::Array(items) if items.len() == 2 * (ELEMENTS_MAX / ELEMENTS + 1))
+        matches!(reply, Reply::Array(items) if items.len() == 2 * (ELEMENTS_MAX / ELEMENTS + 1))
     );
 }
 
 #[test]
 fn a_long_string_is_copied_once_however_often_it_is_changed() {
     let mut keyspace = Keyspace::new(Limits::default());
-    ask(&mut keyspace, "SETBIT bits 100000000 1");
+    run(&mut keyspace, "SETBIT bits 100000000 1");
     let effort = |lines: &[&str]| {
         let requests: Vec<_> = lines.iter().map(|line| Request::One(operation(line))).collect();
         keyspace.effort_of(SessionId(1), &requests)

@@ -12,8 +12,8 @@ use crate::command::cluster::{Agreement, Capacity};
 use crate::command::settings::Settings;
 use crate::command::{Action, Command, Entry, Level, Operation, Reply, Request};
 use crate::keyspace::cost::footprint::{
-    BLOCK, COLLECTION, CONSUMER, DEADLINE, ELEMENT, FIELD, Footprint, GROUP, INTEGER, KEY, PENDING,
-    STAKE,
+    BLOCK_COST, COLLECTION_COST, CONSUMER_COST, DEADLINE_COST, ELEMENT_COST, FIELD_COST, Footprint,
+    GROUP_COST, INTEGER_COST, KEY_COST, PENDING_COST, STAKE_COST,
 };
 use crate::keyspace::records::value::{Set, Value};
 use crate::keyspace::tests::runner::Runner;
@@ -22,43 +22,45 @@ use crate::time::Timestamp;
 
 const LIMIT: u64 = 64 * 1024;
 
-fn cost(each: u64, bytes: &[u8]) -> u64 {
-    each + bytes.len() as u64
+fn cost(overhead: u64, bytes: &[u8]) -> u64 {
+    overhead + bytes.len() as u64
 }
 
 fn recount_value(value: &Value) -> u64 {
     let elements: u64 = match value {
         Value::String(text) => return cost(0, text),
-        Value::Set(set) if matches!(**set, Set::Integers(_)) => INTEGER * set.len() as u64,
-        Value::Set(set) => set.iter().map(|member| cost(ELEMENT, &member)).sum(),
-        Value::List(list) => list.iter().map(|element| cost(ELEMENT, element)).sum(),
-        Value::Sorted(set) => set.iter().map(|(member, _)| cost(ELEMENT, member)).sum(),
+        Value::Set(set) if matches!(**set, Set::Integers(_)) => INTEGER_COST * set.len() as u64,
+        Value::Set(set) => set.iter().map(|member| cost(ELEMENT_COST, &member)).sum(),
+        Value::List(list) => list.iter().map(|element| cost(ELEMENT_COST, element)).sum(),
+        Value::Sorted(set) => set.iter().map(|(member, _)| cost(ELEMENT_COST, member)).sum(),
         Value::Hash(hash) => {
-            let due = |field: &Bytes| hash.deadline(field).map_or(0, |_| cost(ELEMENT, field));
-            hash.iter().map(|(field, value)| cost(FIELD, field) + cost(due(field), value)).sum()
+            let ttl = |field: &Bytes| hash.deadline(field).map_or(0, |_| cost(ELEMENT_COST, field));
+            hash.iter()
+                .map(|(field, value)| cost(FIELD_COST, field) + cost(ttl(field), value))
+                .sum()
         }
         Value::Stream(stream) => {
             let groups = stream.groups.iter().flat_map(|(name, group)| {
-                let consumers = group
-                    .consumers()
-                    .map(|(_, one)| cost(CONSUMER, &one.name) + PENDING * one.len() as u64);
-                consumers.chain([cost(GROUP, name)])
+                let consumers = group.consumers().map(|(_, one)| {
+                    cost(CONSUMER_COST, &one.name) + PENDING_COST * one.len() as u64
+                });
+                consumers.chain([cost(GROUP_COST, name)])
             });
-            stream.blocks().map(|block| cost(BLOCK, &block.bytes)).chain(groups).sum()
+            stream.blocks().map(|block| cost(BLOCK_COST, &block.bytes)).chain(groups).sum()
         }
     };
-    COLLECTION + elements
+    COLLECTION_COST + elements
 }
 
 /// Compares the running count with the formula applied to every element.
 pub(super) fn check_footprint(keyspace: &Keyspace) {
-    let records = keyspace.databases.iter().flat_map(|home| home.iter()).map(|(key, record)| {
-        let deadline = record.deadline().map_or(0, |_| cost(DEADLINE, key));
-        Footprint::of(key, cost(KEY, key) + deadline + recount_value(&record.value))
+    let records = keyspace.databases.iter().flat_map(|db| db.iter()).map(|(key, record)| {
+        let deadline = record.deadline().map_or(0, |_| cost(DEADLINE_COST, key));
+        Footprint::of(key, cost(KEY_COST, key) + deadline + recount_value(&record.value))
     });
     let stakes = keyspace.bound.owners().values().flatten().map(|spot| {
-        let all = cost(cost(STAKE, &spot.key), spot.element.as_deref().unwrap_or_default());
-        Footprint { all, reserved: 0 }
+        let total = cost(cost(STAKE_COST, &spot.key), spot.element.as_deref().unwrap_or_default());
+        Footprint { total, reserved: 0 }
     });
     assert_eq!(keyspace.footprint(), records.chain(stakes).sum());
 }
@@ -69,10 +71,10 @@ pub(super) fn agreement(state_max: u64) -> Entry {
     Entry { at: Timestamp::ZERO, action: Action::Agree(Box::new(agreement)) }
 }
 
-pub(super) fn limited() -> Runner {
-    let mut script = Runner::new();
-    script.keyspace.apply(1, &agreement(LIMIT));
-    script
+pub(super) fn limited_runner() -> Runner {
+    let mut runner = Runner::new();
+    runner.keyspace.apply(1, &agreement(LIMIT));
+    runner
 }
 
 fn is_refused(reply: &str) -> bool {
@@ -80,25 +82,25 @@ fn is_refused(reply: &str) -> bool {
 }
 
 /// Repeats a request, with a new number for `#`, until it is refused. Gives how often it succeeded.
-fn fill(script: &mut Runner, request: &str) -> usize {
+fn fill(runner: &mut Runner, request: &str) -> usize {
     let mut replies =
-        (0..10_000).map(|number| script.run(&request.replace('#', &number.to_string())));
+        (0..10_000).map(|number| runner.run(&request.replace('#', &number.to_string())));
     let count = replies.position(|reply| reply.starts_with('-')).expect(request);
-    refuse(script, &request.replace('#', &count.to_string()));
+    assert_refused(runner, &request.replace('#', &count.to_string()));
     count
 }
 
 #[track_caller]
-fn refuse(script: &mut Runner, request: &str) {
-    let keys = |script: &Runner| {
-        let records = script.keyspace.databases.iter().flat_map(|home| home.iter());
+fn assert_refused(runner: &mut Runner, request: &str) {
+    let keys = |runner: &Runner| {
+        let records = runner.keyspace.databases.iter().flat_map(|db| db.iter());
         records.map(|(key, record)| (key.clone(), record.clone())).collect::<Vec<_>>()
     };
-    let before = keys(script);
-    let reply = script.run(request);
+    let before = keys(runner);
+    let reply = runner.run(request);
     assert!(is_refused(&reply), "{request}: {reply}");
-    assert!(keys(script) == before, "{request} had an effect");
-    check_footprint(&script.keyspace);
+    assert!(keys(runner) == before, "{request} had an effect");
+    check_footprint(&runner.keyspace);
 }
 
 #[test]
@@ -122,24 +124,24 @@ fn every_type_fills_the_state_up_to_the_limit_and_writes_resume() {
         "XADD k * field value-of-entry-#",
         "XGROUP CREATE k g# 0 MKSTREAM",
     ] {
-        let mut script = limited();
-        fill(&mut script, request);
-        let used = script.keyspace.usage().used;
+        let mut runner = limited_runner();
+        fill(&mut runner, request);
+        let used = runner.keyspace.usage().used;
         assert!(used <= LIMIT && used > LIMIT - 2048, "{request}: {used}");
-        assert_eq!(script.run("FLUSHALL"), "+OK");
-        assert_eq!(script.keyspace.usage().used, 0);
-        assert!(fill(&mut script, request) > 0);
+        assert_eq!(runner.run("FLUSHALL"), "+OK");
+        assert_eq!(runner.keyspace.usage().used, 0);
+        assert!(fill(&mut runner, request) > 0);
     }
 }
 
 #[test]
 fn a_small_command_with_a_large_result_is_refused() {
-    let mut script = limited();
+    let mut runner = limited_runner();
     let members: String = (0..120).map(|number| format!(" 1 m{number}")).collect();
     for request in ["SADD set", "ZADD sorted", "RPUSH list"] {
-        assert!(script.run(&format!("{request}{members}")).starts_with(':'));
+        assert!(runner.run(&format!("{request}{members}")).starts_with(':'));
     }
-    assert_eq!(script.run("SETRANGE text 19999 x"), ":20000");
+    assert_eq!(runner.run("SETRANGE text 19999 x"), ":20000");
     for request in [
         "SETRANGE new 16000000 x",
         "SETRANGE text 30000 x",
@@ -155,30 +157,30 @@ fn a_small_command_with_a_large_result_is_refused() {
         "SORT list ALPHA STORE new",
         &format!("RENAME text {}", "x".repeat(20_000)),
     ] {
-        refuse(&mut script, request);
+        assert_refused(&mut runner, request);
     }
-    let Reply::Bulk(dump) = script.reply("DUMP list") else { panic!("no dump") };
+    let Reply::Bulk(dump) = runner.reply("DUMP list") else { panic!("no dump") };
     let command = Command::parse(&["RESTORE".into(), "new".into(), "0".into(), dump]).unwrap();
-    let reply = script.keyspace.apply_request(script.at, &Request::One(Operation::new(0, command)));
+    let reply = runner.keyspace.apply_request(runner.at, &Request::One(Operation::new(0, command)));
     assert!(is_refused(&crate::keyspace::tests::runner::show(&reply)), "{reply:?}");
-    script.expect(&[("SET small value", "+OK"), ("SUNIONSTORE set set", ":121")]);
+    runner.expect(&[("SET small value", "+OK"), ("SUNIONSTORE set set", ":121")]);
 }
 
 #[test]
-fn a_state_above_its_limit_restores_and_takes_what_does_not_grow() {
-    let mut script = limited();
-    script.expect(&[
+fn oversized_state_restores_and_accepts_non_growing_writes() {
+    let mut runner = limited_runner();
+    runner.expect(&[
         ("MSET lock owner-1 gone x", "+OK"),
         ("HSET hash f 12", ":1"),
         ("RPUSH jobs a b c", ":3"),
         ("RPUSH done z", ":1"),
         ("SET short x PX 5", "+OK"),
     ]);
-    fill(&mut script, "SET k# value");
-    assert_eq!(script.run("QUORATE.SET state_max 1KiB"), "+OK");
-    script.keyspace = restore(&chunks(&script.keyspace)).unwrap();
-    assert_eq!(script.keyspace.usage().limit, Some(1024));
-    script.expect(&[
+    fill(&mut runner, "SET k# value");
+    assert_eq!(runner.run("QUORATE.SET state_max 1KiB"), "+OK");
+    runner.keyspace = restore(&chunks(&runner.keyspace)).unwrap();
+    assert_eq!(runner.keyspace.usage().limit, Some(1024));
+    runner.expect(&[
         ("GET k0", "$value"),
         ("SET lock owner-2 EX 9", "+OK"),
         ("HSET hash f 13", ":0"),
@@ -188,66 +190,66 @@ fn a_state_above_its_limit_restores_and_takes_what_does_not_grow() {
         ("RENAME k2 k", "+OK"),
         ("DEL gone", ":1"),
     ]);
-    refuse(&mut script, "SET lock a-longer-owner");
-    let before = script.keyspace.usage().used;
-    script.wait(10);
-    assert!(script.keyspace.usage().used < before, "nothing has expired");
+    assert_refused(&mut runner, "SET lock a-longer-owner");
+    let before = runner.keyspace.usage().used;
+    runner.wait(10);
+    assert!(runner.keyspace.usage().used < before, "nothing has expired");
     // Zero stands for what the members can hold.
-    script.expect(&[("QUORATE.SET state_max 0", "+OK"), ("SET new v", "+OK")]);
-    assert_eq!(script.keyspace.usage().limit, Some(LIMIT));
+    runner.expect(&[("QUORATE.SET state_max 0", "+OK"), ("SET new v", "+OK")]);
+    assert_eq!(runner.keyspace.usage().limit, Some(LIMIT));
 }
 
 #[test]
 fn room_listings_have_a_reserve_however_large_the_state_is() {
-    let mut script = limited();
-    fill(&mut script, "SET k# value");
-    assert_eq!(script.run("QUORATE.SET state_max 32KiB"), "+OK");
-    assert_eq!(script.exec(vec![], &["HINCRBY ch:game k 1", "EXPIRE ch:game 9"]), "*[:1, :1]");
-    assert!(is_refused(&script.exec(vec![], &["HSET roomcount p 1", "SET other 1"])));
-    assert!(fill(&mut script, "HSET roomcaches room# {}") > 10);
-    assert!(script.keyspace.footprint().reserved <= 4096);
+    let mut runner = limited_runner();
+    fill(&mut runner, "SET k# value");
+    assert_eq!(runner.run("QUORATE.SET state_max 32KiB"), "+OK");
+    assert_eq!(runner.exec(vec![], &["HINCRBY ch:game k 1", "EXPIRE ch:game 9"]), "*[:1, :1]");
+    assert!(is_refused(&runner.exec(vec![], &["HSET roomcount p 1", "SET other 1"])));
+    assert!(fill(&mut runner, "HSET roomcaches room# {}") > 10);
+    assert!(runner.keyspace.footprint().reserved <= 4096);
 }
 
 #[test]
 fn a_transaction_is_refused_whole() {
-    let mut script = limited();
+    let mut runner = limited_runner();
     let set = |key| format!("SET {key} {}", "x".repeat(40_000));
-    assert!(is_refused(&script.exec(vec![], &["INCR n", &set("a"), &set("b")])));
-    script.expect(&[("DBSIZE", ":0"), (&set("a"), "+OK")]);
-    assert!(is_refused(&script.exec(vec![], &["RENAME a b", &set("a")])));
-    fill(&mut script, "SET k# value");
-    assert_eq!(script.exec(vec![], &["GET k0", "DEL k0"]), "*[$value, :1]");
+    assert!(is_refused(&runner.exec(vec![], &["INCR n", &set("a"), &set("b")])));
+    runner.expect(&[("DBSIZE", ":0"), (&set("a"), "+OK")]);
+    assert!(is_refused(&runner.exec(vec![], &["RENAME a b", &set("a")])));
+    fill(&mut runner, "SET k# value");
+    assert_eq!(runner.exec(vec![], &["GET k0", "DEL k0"]), "*[$value, :1]");
 }
 
 #[test]
 fn consumers_empty_a_full_stream_but_cannot_grow_it_without_end() {
-    let mut script = limited();
-    assert_eq!(script.run("XGROUP CREATE s g 0 MKSTREAM"), "+OK");
-    let count = fill(&mut script, "XADD s 1-* field value-of-the-entry");
-    refuse(&mut script, "XREADGROUP GROUP g c STREAMS s >");
+    let mut runner = limited_runner();
+    assert_eq!(runner.run("XGROUP CREATE s g 0 MKSTREAM"), "+OK");
+    let count = fill(&mut runner, "XADD s 1-* field value-of-the-entry");
+    assert_refused(&mut runner, "XREADGROUP GROUP g c STREAMS s >");
     for number in 0..count {
-        assert!(script.run("XREADGROUP GROUP g c COUNT 1 STREAMS s >").starts_with('@'));
-        assert_eq!(script.run(&format!("XACK s g 1-{number}")), ":1");
+        assert!(runner.run("XREADGROUP GROUP g c COUNT 1 STREAMS s >").starts_with('@'));
+        assert_eq!(runner.run(&format!("XACK s g 1-{number}")), ":1");
     }
-    fill(&mut script, "XREADGROUP GROUP g c# STREAMS s >");
-    fill(&mut script, "XAUTOCLAIM s g other# 0 0");
-    assert!(script.keyspace.usage().used <= LIMIT + LIMIT / 16);
+    fill(&mut runner, "XREADGROUP GROUP g c# STREAMS s >");
+    fill(&mut runner, "XAUTOCLAIM s g other# 0 0");
+    assert!(runner.keyspace.usage().used <= LIMIT + LIMIT / 16);
 }
 
 #[test]
 fn there_is_no_limit_below_level_3() {
-    let mut script = Runner::new();
-    script.keyspace = Keyspace::at_start_of_log(Limits::default());
-    assert_eq!(script.run("SETRANGE k 1000000 x"), ":1000001");
-    assert_eq!(script.keyspace.usage().limit, None);
+    let mut runner = Runner::new();
+    runner.keyspace = Keyspace::at_start_of_log(Limits::default());
+    assert_eq!(runner.run("SETRANGE k 1000000 x"), ":1000001");
+    assert_eq!(runner.keyspace.usage().limit, None);
 }
 
 #[test]
-fn the_count_follows_collections_of_many_chunks_and_blocks() {
-    let mut script = Runner::new();
+fn footprint_tracks_collections_of_many_chunks_and_blocks() {
+    let mut runner = Runner::new();
     for number in 0..1500 {
         for request in ["RPUSH l e#", "SADD s #", "XADD x 1-# f v#", "HSET roomcaches f# v#"] {
-            script.run(&request.replace('#', &number.to_string()));
+            runner.run(&request.replace('#', &number.to_string()));
         }
     }
     let middle: String = (200..420).map(|number| format!(" 1-{number}")).collect();
@@ -266,12 +268,12 @@ fn the_count_follows_collections_of_many_chunks_and_blocks() {
         "XTRIM x MAXLEN 0",
         "RENAME roomcaches h",
     ] {
-        assert!(!script.run(request).starts_with('-'), "{request}");
-        check_footprint(&script.keyspace);
-        let restored = restore(&chunks(&script.keyspace)).unwrap();
-        assert_eq!(restored.footprint(), script.keyspace.footprint(), "{request}");
+        assert!(!runner.run(request).starts_with('-'), "{request}");
+        check_footprint(&runner.keyspace);
+        let restored = restore(&chunks(&runner.keyspace)).unwrap();
+        assert_eq!(restored.footprint(), runner.keyspace.footprint(), "{request}");
     }
-    let largest = script.keyspace.all_keys().largest(2);
+    let largest = runner.keyspace.all_keys().largest(2);
     let names: Vec<_> = largest.iter().map(|it| (&it.key[..], it.kind)).collect();
     assert_eq!(names, [(&b"h"[..], "hash"), (b"s", "set")]);
 }
@@ -281,19 +283,19 @@ proptest! {
 
     #[test]
     fn a_restored_replica_refuses_what_the_others_refuse(
-        steps in prop::collection::vec(step(), 1..60), half in 1..60_u64, limit in 200..5000_u64,
+        steps in prop::collection::vec(step(), 1..60), restore_at in 1..60_u64, limit in 200..5000_u64,
     ) {
-        let mut stays = Keyspace::at_start_of_log(Limits::default());
-        stays.apply(0, &agreement(limit));
-        let mut restored = stays.fork();
+        let mut reference = Keyspace::at_start_of_log(Limits::default());
+        reference.apply(0, &agreement(limit));
+        let mut restored = reference.fork();
         for (index, entry) in (1..).zip(entries(&steps)) {
-            let (one, other) = (stays.apply(index, &entry), restored.apply(index, &entry));
+            let (one, other) = (reference.apply(index, &entry), restored.apply(index, &entry));
             prop_assert_eq!(format!("{one:?}"), format!("{other:?}"));
-            if index == half {
+            if index == restore_at {
                 restored = restore(&chunks(&restored)).unwrap();
             }
             check_invariants(&restored);
-            prop_assert_eq!(stays.usage(), restored.usage());
+            prop_assert_eq!(reference.usage(), restored.usage());
         }
     }
 }

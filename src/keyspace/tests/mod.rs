@@ -13,8 +13,8 @@ mod dump;
 mod eviction;
 mod fields;
 mod large;
+mod level3_commands;
 mod memory;
-mod newer;
 mod notifications;
 mod property;
 pub(super) mod runner;
@@ -31,7 +31,7 @@ const SYNTAX: &str = "-ERR syntax error";
 const NOT_INTEGER: &str = "-ERR value is not an integer or out of range";
 
 #[test]
-fn set_takes_its_options() {
+fn set_accepts_its_options() {
     Runner::new().expect(&[
         ("SET k v", "+OK"),
         ("GET k", "$v"),
@@ -77,7 +77,7 @@ fn set_takes_its_options() {
 }
 
 #[test]
-fn strings_are_read_cut_and_lengthened() {
+fn strings_are_read_sliced_and_extended() {
     Runner::new().expect(&[
         ("GETEX k", "nil"),
         ("SET k v", "+OK"),
@@ -143,12 +143,12 @@ fn several_strings_are_set_in_one_step() {
 
 #[test]
 fn a_value_is_never_longer_than_the_limit() {
-    let mut script = Runner::with(Limits { value_max: 8 });
+    let mut runner = Runner::with(Limits { value_max: 8 });
     let too_long = |size: u64| {
         let text = "string exceeds maximum allowed size (proto-max-bulk-len)";
         format!("-ERR {text}: {size} bytes, limit 8; raise cluster.value_max to allow it")
     };
-    script.expect(&[
+    runner.expect(&[
         ("SET k 12345678", "+OK"),
         ("SET k 123456789", &too_long(9)),
         ("SETEX k 10 123456789", &too_long(9)),
@@ -238,7 +238,7 @@ fn keys_are_deleted_renamed_copied_and_moved() {
 }
 
 #[test]
-fn a_copied_collection_is_written_apart_from_its_source() {
+fn copied_collection_is_independent_of_its_source() {
     Runner::new().expect(&[
         ("HSET h f 1", ":1"),
         ("COPY h copy", ":1"),
@@ -249,11 +249,11 @@ fn a_copied_collection_is_written_apart_from_its_source() {
 }
 
 #[test]
-fn databases_are_apart_and_can_be_swapped_and_flushed() {
-    let mut script = Runner::new();
-    script.expect(&[("SET k zero EX 100", "+OK"), ("SET only0 x", "+OK")]);
-    script.database = 1;
-    script.expect(&[
+fn databases_are_isolated_and_can_be_swapped_and_flushed() {
+    let mut runner = Runner::new();
+    runner.expect(&[("SET k zero EX 100", "+OK"), ("SET only0 x", "+OK")]);
+    runner.database = 1;
+    runner.expect(&[
         ("GET k", "nil"),
         ("SET k one", "+OK"),
         ("SWAPDB 0 1", "+OK"),
@@ -269,15 +269,16 @@ fn databases_are_apart_and_can_be_swapped_and_flushed() {
         ("FLUSHDB ASYNC", "+OK"),
         ("DBSIZE", ":0"),
     ]);
-    script.wait(200_000);
-    script.database = 0;
-    script.expect(&[("GET k", "$one"), ("FLUSHALL", "+OK"), ("DBSIZE", ":0")]);
-    assert_eq!(script.keyspace.next_deadline(), None);
+    runner.wait(200_000);
+    runner.database = 0;
+    runner.expect(&[("GET k", "$one"), ("FLUSHALL", "+OK"), ("DBSIZE", ":0")]);
+    assert_eq!(runner.keyspace.next_deadline(), None);
 }
 
 #[test]
 fn deadlines_are_set_under_conditions() {
-    const BOTH: &str = "-ERR NX and XX, GT or LT options at the same time are not compatible";
+    const NX_CONFLICT: &str =
+        "-ERR NX and XX, GT or LT options at the same time are not compatible";
     Runner::new().expect(&[
         ("EXPIRE none 10", ":0"),
         ("TTL none", ":-2"),
@@ -297,8 +298,8 @@ fn deadlines_are_set_under_conditions() {
         ("TTL k", ":50"),
         ("PERSIST k", ":1"),
         ("EXPIRE k 10 NX", ":1"),
-        ("EXPIRE k 10 NX XX", BOTH),
-        ("EXPIRE k 10 GT LT NX", BOTH),
+        ("EXPIRE k 10 NX XX", NX_CONFLICT),
+        ("EXPIRE k 10 GT LT NX", NX_CONFLICT),
         ("EXPIRE k 10 GT LT", "-ERR GT and LT options at the same time are not compatible"),
         ("EXPIRE k abc FOO", "-ERR Unsupported option FOO"),
         ("EXPIRE k abc", NOT_INTEGER),
@@ -320,37 +321,37 @@ fn deadlines_are_set_under_conditions() {
 }
 
 #[test]
-fn a_key_is_hidden_when_its_time_has_passed_and_removed_by_the_replicated_clock() {
-    let mut script = Runner::new();
-    script.expect(&[("SET k v PX 1500", "+OK"), ("TTL k", ":2"), ("SET l v PX 400", "+OK")]);
-    script.at = script.at.saturating_add(std::time::Duration::from_millis(1_600));
-    script.expect(&[("GET k", "nil"), ("PTTL k", ":-2"), ("DBSIZE", ":0")]);
-    assert_eq!(script.keyspace.databases[0].len(), 2);
-    script.wait(0);
-    script.expect(&[("GET k", "nil"), ("TTL k", ":-2"), ("DBSIZE", ":0"), ("KEYS *", "*[]")]);
-    assert_eq!(script.keyspace.databases[0].len(), 0);
+fn expired_key_is_hidden_then_removed_by_the_replicated_clock() {
+    let mut runner = Runner::new();
+    runner.expect(&[("SET k v PX 1500", "+OK"), ("TTL k", ":2"), ("SET l v PX 400", "+OK")]);
+    runner.at = runner.at.saturating_add(std::time::Duration::from_millis(1_600));
+    runner.expect(&[("GET k", "nil"), ("PTTL k", ":-2"), ("DBSIZE", ":0")]);
+    assert_eq!(runner.keyspace.databases[0].len(), 2);
+    runner.wait(0);
+    runner.expect(&[("GET k", "nil"), ("TTL k", ":-2"), ("DBSIZE", ":0"), ("KEYS *", "*[]")]);
+    assert_eq!(runner.keyspace.databases[0].len(), 0);
 }
 
 #[test]
-fn due_keys_are_hidden_at_once_and_removed_piece_by_piece() {
-    let mut script = Runner::new();
+fn expired_keys_are_hidden_at_once_and_removed_in_batches() {
+    let mut runner = Runner::new();
     for key in 0..2_500 {
-        script.run(&format!("SET {key} v PX 10"));
+        runner.run(&format!("SET {key} v PX 10"));
     }
-    script.run("SET stays v");
-    script.wait(10);
-    assert_eq!(script.keyspace.databases[0].len(), 1_501);
-    script.expect(&[
+    runner.run("SET stays v");
+    runner.wait(10);
+    assert_eq!(runner.keyspace.databases[0].len(), 1_501);
+    runner.expect(&[
         ("DBSIZE", ":1"),
         ("KEYS *", "*[$stays]"),
         ("RANDOMKEY", "$stays"),
         ("SCAN 0 COUNT 10000", "*[$0, *[$stays]]"),
         ("EXISTS 2499", ":0"),
     ]);
-    script.wait(0);
-    script.wait(0);
-    assert_eq!(script.keyspace.databases[0].len(), 1);
-    assert_eq!(script.keyspace.next_deadline(), None);
+    runner.wait(0);
+    runner.wait(0);
+    assert_eq!(runner.keyspace.databases[0].len(), 1);
+    assert_eq!(runner.keyspace.next_deadline(), None);
 }
 
 #[test]
@@ -376,11 +377,11 @@ fn keys_are_listed_and_scanned() {
 }
 
 #[test]
-fn what_is_behind_a_key_can_be_asked() {
+fn object_and_memory_describe_a_value() {
     let long = "x".repeat(45);
-    let mut script = Runner::new();
-    script.run(&format!("SET long {long}"));
-    script.expect(&[
+    let mut runner = Runner::new();
+    runner.run(&format!("SET long {long}"));
+    runner.expect(&[
         ("SET n 12", "+OK"),
         ("SET s short", "+OK"),
         ("HSET h f v", ":1"),
@@ -415,8 +416,8 @@ fn what_is_behind_a_key_can_be_asked() {
         ("MEMORY USAGE big", ":725"),
     ]);
     assert!(
-        script.run("OBJECT FREQ s").starts_with("-ERR An LFU maxmemory policy is not selected")
+        runner.run("OBJECT FREQ s").starts_with("-ERR An LFU maxmemory policy is not selected")
     );
-    assert!(script.run("OBJECT HELP").starts_with("*[+OBJECT <subcommand>"));
-    assert!(script.run("MEMORY HELP").starts_with("*[+MEMORY <subcommand>"));
+    assert!(runner.run("OBJECT HELP").starts_with("*[+OBJECT <subcommand>"));
+    assert!(runner.run("MEMORY HELP").starts_with("*[+MEMORY <subcommand>"));
 }

@@ -28,8 +28,8 @@ fn without_groups(mut value: Value) -> Value {
 }
 
 fn contents(keyspace: &Keyspace) -> Contents {
-    let homes = (0_u8..).zip(&keyspace.databases);
-    let records = homes.flat_map(|(number, home)| home.iter().map(move |(k, r)| (number, k, r)));
+    let databases = (0_u8..).zip(&keyspace.databases);
+    let records = databases.flat_map(|(number, db)| db.iter().map(move |(k, r)| (number, k, r)));
     records
         .filter(|(_, _, record)| keyspace.is_live(record))
         .map(|(number, key, record)| {
@@ -56,26 +56,26 @@ fn is_silent(entry: &Entry) -> bool {
 }
 
 /// Keeps what the events say: whether a key is there, as far as they tell.
-fn follow(alive: &mut BTreeSet<(u8, Bytes)>, notifications: &[Notification]) {
+fn track_keys(alive: &mut BTreeSet<(u8, Bytes)>, notifications: &[Notification]) {
     for Notification { database, key, what } in notifications {
-        let place = (*database, key.clone());
+        let db_key = (*database, key.clone());
         if matches!(what, What::Delete | What::Expired | What::RenameFrom | What::MoveFrom) {
-            assert!(alive.remove(&place), "{what:?} of {key:?}, which was not there");
+            assert!(alive.remove(&db_key), "{what:?} of {key:?}, which was not there");
         } else if *what == What::New {
-            alive.insert(place);
+            alive.insert(db_key);
         } else {
             // What takes the last element is told before the end of the key.
-            assert!(alive.contains(&place), "{what:?} of {key:?}, which is not there");
+            assert!(alive.contains(&db_key), "{what:?} of {key:?}, which is not there");
         }
     }
 }
 
 /// Whether all of it happened because time was over: a hash is deleted with its last field.
-fn are_of_expiry(noted: &[Notification]) -> bool {
+fn all_from_expiry(events: &[Notification]) -> bool {
     let has_expired = |key: &Bytes| {
-        noted.iter().any(|other| other.key == *key && other.what == What::FieldsExpired)
+        events.iter().any(|other| other.key == *key && other.what == What::FieldsExpired)
     };
-    noted.iter().all(|Notification { key, what, .. }| {
+    events.iter().all(|Notification { key, what, .. }| {
         matches!(what, What::Expired | What::FieldsExpired)
             || (*what == What::Delete && has_expired(key))
     })
@@ -83,7 +83,7 @@ fn are_of_expiry(noted: &[Notification]) -> bool {
 
 proptest! {
     #[test]
-    fn whoever_changes_is_told_and_nobody_else(steps in prop::collection::vec(step(), 1..40)) {
+    fn notifications_match_key_changes(steps in prop::collection::vec(step(), 1..40)) {
         let all: Flags = "KEAnm".parse().unwrap();
         let mut keyspace = Keyspace::new(Limits::default());
         let mut alive = BTreeSet::new();
@@ -92,103 +92,104 @@ proptest! {
             keyspace.set_flags(all);
             let outcome = keyspace.apply(index, &entry);
             let after = contents(&keyspace);
-            let told: BTreeSet<_> =
+            let notified: BTreeSet<_> =
                 outcome.notifications.iter().map(|n| (n.database, n.key.clone())).collect();
             if let Event::Replied { replies, .. } = &outcome.event
                 && replies.iter().all(|reply| matches!(reply, Reply::Error(_)))
             {
-                prop_assert!(are_of_expiry(&outcome.notifications));
+                prop_assert!(all_from_expiry(&outcome.notifications));
             }
             if is_silent(&entry) {
                 alive = after.keys().cloned().collect();
                 continue;
             }
-            let places: BTreeSet<_> = before.keys().chain(after.keys()).cloned().collect();
-            for place in places {
-                let changed = before.get(&place) != after.get(&place);
-                prop_assert!(!changed || told.contains(&place), "{:?} is not told", place);
+            let db_keys: BTreeSet<_> = before.keys().chain(after.keys()).cloned().collect();
+            for db_key in db_keys {
+                let changed = before.get(&db_key) != after.get(&db_key);
+                prop_assert!(!changed || notified.contains(&db_key), "{:?} is not told", db_key);
             }
-            follow(&mut alive, &outcome.notifications);
+            track_keys(&mut alive, &outcome.notifications);
             prop_assert_eq!(&alive, &after.keys().cloned().collect::<BTreeSet<_>>());
         }
     }
 
     #[test]
-    fn what_is_noted_is_no_part_of_the_state(
-        steps in prop::collection::vec(step(), 1..40), half in 0..40_usize,
+    fn notifications_do_not_affect_the_state(
+        steps in prop::collection::vec(step(), 1..40), restore_at in 0..40_usize,
     ) {
         let mut silent = Keyspace::new(Limits::default());
-        let mut noting = Keyspace::new(Limits::default());
+        let mut notifying = Keyspace::new(Limits::default());
         for (index, entry) in (1..).zip(entries(&steps)) {
             let wanted = if index % 3 == 0 { "Kg$x" } else { "KEAnm" };
-            noting.set_flags(wanted.parse().unwrap());
-            let (one, mut other) = (silent.apply(index, &entry), noting.apply(index, &entry));
+            notifying.set_flags(wanted.parse().unwrap());
+            let (one, mut other) = (silent.apply(index, &entry), notifying.apply(index, &entry));
             prop_assert!(one.notifications.is_empty(), "nothing is noted that nobody wants");
             let wanted: Flags = wanted.parse().unwrap();
-            prop_assert!(other.notifications.drain(..).all(|noted| noted.is_in(wanted)));
+            prop_assert!(other.notifications.drain(..).all(|event| event.is_in(wanted)));
             prop_assert_eq!(format!("{one:?}"), format!("{other:?}"));
-            prop_assert_eq!(silent.snapshot().digest(), noting.snapshot().digest());
-            if usize::try_from(index).unwrap() == half {
-                noting = restore(&chunks(&noting)).unwrap();
+            prop_assert_eq!(silent.snapshot().digest(), notifying.snapshot().digest());
+            if usize::try_from(index).unwrap() == restore_at {
+                notifying = restore(&chunks(&notifying)).unwrap();
                 let tick = Entry { at: Timestamp::from_millis(u64::MAX), action: Action::Tick };
-                let mut later = restore(&chunks(&noting)).unwrap();
+                let mut later = restore(&chunks(&notifying)).unwrap();
                 prop_assert!(later.apply(index, &tick).notifications.is_empty());
             }
         }
-        prop_assert_eq!(chunks(&silent), chunks(&noting));
+        prop_assert_eq!(chunks(&silent), chunks(&notifying));
     }
 }
 
 impl Runner {
     /// Does what a request asks and gives the events that it told.
-    fn told(&mut self, request: &str) -> String {
+    fn events_of(&mut self, request: &str) -> String {
         self.run(request);
-        self.noted()
+        self.take_events()
     }
 
-    fn noted(&mut self) -> String {
-        let noted = self.keyspace.take_notifications().into_iter();
-        let noted = noted.map(|n| format!("{} {}", n.what.name(), String::from_utf8_lossy(&n.key)));
-        noted.collect::<Vec<_>>().join(", ")
+    fn take_events(&mut self) -> String {
+        let events = self.keyspace.take_notifications().into_iter();
+        let events =
+            events.map(|n| format!("{} {}", n.what.name(), String::from_utf8_lossy(&n.key)));
+        events.collect::<Vec<_>>().join(", ")
     }
 }
 
 #[test]
 fn keys_that_wait_to_be_removed_expire_when_they_are_replaced() {
-    let mut script = Runner::new();
-    script.keyspace.set_flags("KEAn".parse().unwrap());
+    let mut runner = Runner::new();
+    runner.keyspace.set_flags("KEAn".parse().unwrap());
     for key in 0..1002 {
-        script.run(&format!("SET {key} v PX {}", key + 1));
+        runner.run(&format!("SET {key} v PX {}", key + 1));
     }
-    script.noted();
-    script.at = script.at.saturating_add(std::time::Duration::from_secs(9));
-    let told = script.told("SET 1001 v");
-    assert!(told.ends_with("expired 999, expired 1001, new 1001, set 1001"), "{told}");
-    assert_eq!(script.told("GET 0"), "");
-    assert_eq!(script.told("DEL x"), "expired 1000");
+    runner.take_events();
+    runner.at = runner.at.saturating_add(std::time::Duration::from_secs(9));
+    let events = runner.events_of("SET 1001 v");
+    assert!(events.ends_with("expired 999, expired 1001, new 1001, set 1001"), "{events}");
+    assert_eq!(runner.events_of("GET 0"), "");
+    assert_eq!(runner.events_of("DEL x"), "expired 1000");
 }
 
 #[test]
-fn a_hash_that_ends_with_its_last_field_ends_once() {
-    let mut script = Runner::new();
-    script.keyspace.set_flags("KEA".parse().unwrap());
-    script.run("HSETEX last PX 9 FIELDS 1 f v");
-    script.run("HSETEX both PX 9 FIELDS 1 f v");
-    script.run("PEXPIRE both 10");
-    script.noted();
-    script.wait(20);
-    assert_eq!(script.noted(), "hexpired both, expired both, hexpired last, del last");
+fn hash_emptied_by_expiry_emits_one_removal_event() {
+    let mut runner = Runner::new();
+    runner.keyspace.set_flags("KEA".parse().unwrap());
+    runner.run("HSETEX last PX 9 FIELDS 1 f v");
+    runner.run("HSETEX both PX 9 FIELDS 1 f v");
+    runner.run("PEXPIRE both 10");
+    runner.take_events();
+    runner.wait(20);
+    assert_eq!(runner.take_events(), "hexpired both, expired both, hexpired last, del last");
 }
 
 #[test]
-fn a_repeated_serial_tells_nothing_again() {
-    let step = Step::set_again(false);
-    let again = Step::set_again(true);
+fn duplicate_batch_emits_no_events() {
+    let step = Step::set_key(false);
+    let duplicate = Step::set_key(true);
     let mut keyspace = Keyspace::new(Limits::default());
     keyspace.set_flags("KEA".parse().unwrap());
-    let mut told = Vec::new();
-    for (index, entry) in (1..).zip(entries(&[step.clone(), again, step])) {
-        told.push(keyspace.apply(index, &entry).notifications.len());
+    let mut counts = Vec::new();
+    for (index, entry) in (1..).zip(entries(&[step.clone(), duplicate, step])) {
+        counts.push(keyspace.apply(index, &entry).notifications.len());
     }
-    assert_eq!(told, [0, 0, 1, 0, 1], "two sessions, a batch, the same again, another");
+    assert_eq!(counts, [0, 0, 1, 0, 1], "two sessions, a batch, the same again, another");
 }

@@ -13,7 +13,7 @@ use crate::command::arguments::parse_integer;
 use crate::command::entry::Binding;
 use crate::command::{Action, BoundCommand, Command, Entry, Operation, Reply, Request};
 use crate::ids::{NodeId, Placement, SessionId};
-use crate::keyspace::bound::stakes::{Spot, Stake};
+use crate::keyspace::bound::stakes::{Stake, ValuePath};
 use crate::keyspace::expiry::deadline::Clocks;
 use crate::keyspace::records::value::{Record, Value};
 use crate::keyspace::tests::runner::{Runner, words};
@@ -58,7 +58,7 @@ pub(super) struct Step {
 
 impl Step {
     /// Sets a key, or sends the batch before it again.
-    pub(super) fn set_again(repeat: bool) -> Self {
+    pub(super) fn set_key(repeat: bool) -> Self {
         let requests = vec!["SET k v".to_owned()];
         let (atomic, releases, binding) = (false, false, Binding::None);
         Self { session: 1, database: 0, millis: 1, repeat, atomic, binding, releases, requests }
@@ -141,43 +141,43 @@ pub(super) fn entries(steps: &[Step]) -> Vec<Entry> {
 
 proptest! {
     #[test]
-    fn a_restored_replica_goes_on_like_the_others(
-        steps in prop::collection::vec(step(), 1..60), half in 0..60_usize,
+    fn restored_replica_stays_identical(
+        steps in prop::collection::vec(step(), 1..60), restore_at in 0..60_usize,
         clocks in prop::collection::vec((2..60_usize, -40..40_i64), 0..4),
     ) {
         let mut entries = entries(&steps);
-        for (place, millis) in clocks {
-            let place = place.min(entries.len());
-            let at = entries[place - 1].at;
+        for (position, millis) in clocks {
+            let position = position.min(entries.len());
+            let at = entries[position - 1].at;
             let action = Action::SetUnixTime { offset: UnixOffset::from_millis(millis) };
-            entries.insert(place, Entry { at, action });
+            entries.insert(position, Entry { at, action });
         }
-        let mut stays = Keyspace::new(Limits::default());
+        let mut reference = Keyspace::new(Limits::default());
         let mut restored = Keyspace::new(Limits::default());
         for (index, entry) in (1..).zip(entries) {
             let entry = codec::decode::<Entry>(&codec::encode(&entry)).unwrap();
-            let (one, other) = (stays.apply(index, &entry), restored.apply(index, &entry));
+            let (one, other) = (reference.apply(index, &entry), restored.apply(index, &entry));
             prop_assert_eq!(format!("{one:?}"), format!("{other:?}"));
-            if usize::try_from(index).unwrap() == half {
-                let taken = chunks(&restored);
-                restored = restore(&taken).unwrap();
-                prop_assert_eq!(chunks(&restored), taken);
+            if usize::try_from(index).unwrap() == restore_at {
+                let snapshot = chunks(&restored);
+                restored = restore(&snapshot).unwrap();
+                prop_assert_eq!(chunks(&restored), snapshot);
             }
-            check_invariants(&stays);
+            check_invariants(&reference);
         }
-        prop_assert_eq!(chunks(&stays), chunks(&restored));
-        prop_assert_eq!(stays.next_deadline(), restored.next_deadline());
+        prop_assert_eq!(chunks(&reference), chunks(&restored));
+        prop_assert_eq!(reference.next_deadline(), restored.next_deadline());
     }
 
     #[test]
-    fn a_fork_becomes_what_the_state_would_and_the_state_stays(
-        steps in prop::collection::vec(step(), 1..40), aside in prop::collection::vec(any::<bool>(), 42),
+    fn fork_applies_entries_without_changing_its_parent(
+        steps in prop::collection::vec(step(), 1..40), forks in prop::collection::vec(any::<bool>(), 42),
     ) {
-        let mut stays = Keyspace::new(Limits::default());
+        let mut reference = Keyspace::new(Limits::default());
         let mut forked = Keyspace::new(Limits::default());
-        for ((index, entry), is_aside) in (1..).zip(entries(&steps)).zip(aside) {
-            let expected = format!("{:?}", stays.apply(index, &entry));
-            let outcome = if is_aside {
+        for ((index, entry), use_fork) in (1..).zip(entries(&steps)).zip(forks) {
+            let expected = format!("{:?}", reference.apply(index, &entry));
+            let outcome = if use_fork {
                 let before = chunks(&forked);
                 let mut fork = forked.fork();
                 let outcome = fork.apply(index, &entry);
@@ -190,27 +190,27 @@ proptest! {
             prop_assert_eq!(format!("{outcome:?}"), expected);
             check_invariants(&forked);
         }
-        prop_assert_eq!(chunks(&stays), chunks(&forked));
-        prop_assert_eq!(stays.next_deadline(), forked.next_deadline());
+        prop_assert_eq!(chunks(&reference), chunks(&forked));
+        prop_assert_eq!(reference.next_deadline(), forked.next_deadline());
     }
 
     #[test]
-    fn a_key_that_stays_is_scanned(
+    fn scan_returns_every_key_present_throughout(
         count in 1..20_u64,
-        stays in prop::collection::btree_set(0..500_u16, 1..60),
-        meanwhile in prop::collection::vec((0..3_u8, 0..500_u16), 0..400),
+        stable_keys in prop::collection::btree_set(0..500_u16, 1..60),
+        writes in prop::collection::vec((0..3_u8, 0..500_u16), 0..400),
     ) {
-        let mut script = Runner::new();
+        let mut runner = Runner::new();
         for key in 0..500 {
-            if key % 2 == 0 || stays.contains(&key) {
-                script.run(&format!("SET {key} v"));
+            if key % 2 == 0 || stable_keys.contains(&key) {
+                runner.run(&format!("SET {key} v"));
             }
         }
-        let mut meanwhile = meanwhile.into_iter();
+        let mut writes = writes.into_iter();
         let mut seen = BTreeSet::new();
         let mut cursor = "0".to_owned();
         for _ in 0..10_000 {
-            let reply = script.reply(&format!("SCAN {cursor} COUNT {count}"));
+            let reply = runner.reply(&format!("SCAN {cursor} COUNT {count}"));
             let Reply::Array(parts) = reply else { panic!("no page") };
             let [Reply::Bulk(next), Reply::Array(keys)] = &parts[..] else { panic!("no page") };
             seen.extend(keys.iter().map(|key| {
@@ -221,17 +221,17 @@ proptest! {
             if cursor == "0" {
                 break;
             }
-            for (what, key) in meanwhile.by_ref().take(12) {
-                match what {
-                    0 => script.run(&format!("SET {key} other")),
-                    1 => script.run(&format!("SET new-{key} v")),
-                    _ if stays.contains(&key) => script.run(&format!("APPEND {key} x")),
-                    _ => script.run(&format!("DEL {key} new-{key}")),
+            for (kind, key) in writes.by_ref().take(12) {
+                match kind {
+                    0 => runner.run(&format!("SET {key} other")),
+                    1 => runner.run(&format!("SET new-{key} v")),
+                    _ if stable_keys.contains(&key) => runner.run(&format!("APPEND {key} x")),
+                    _ => runner.run(&format!("DEL {key} new-{key}")),
                 };
             }
         }
         prop_assert_eq!(cursor, "0");
-        for key in stays {
+        for key in stable_keys {
             prop_assert!(seen.contains(&Bytes::from(key.to_string())), "{} was missed", key);
         }
     }
@@ -277,38 +277,38 @@ proptest! {
 
 /// What holds between the parts of a keyspace after every entry.
 pub(super) fn check_invariants(keyspace: &Keyspace) {
-    for home in &keyspace.databases {
-        assert_eq!(home.len(), home.iter().count());
-        let timed = home.iter().filter(|(_, record)| record.deadline().is_some()).count();
+    for db in &keyspace.databases {
+        assert_eq!(db.len(), db.iter().count());
+        let timed = db.iter().filter(|(_, record)| record.deadline().is_some()).count();
         assert_eq!(
-            home.due(Clocks {
+            db.expired_count(Clocks {
                 steady: Timestamp::from_millis(u64::MAX),
                 offset: None,
                 expires: true
             }),
             timed
         );
-        let hashes = home.iter().flat_map(|(key, record)| {
+        let hashes = db.iter().flat_map(|(key, record)| {
             let first = record.value.first_due().into_iter().flatten();
             first.map(|deadline| (deadline, key.clone()))
         });
-        assert_eq!(*home.due_fields, hashes.collect());
-        let is_full =
+        assert_eq!(*db.due_fields, hashes.collect());
+        let is_non_empty =
             |record: &Record| !matches!(&record.value, Value::Hash(hash) if hash.len() == 0);
-        assert!(home.iter().all(|(_, record)| is_full(record)), "an empty hash");
+        assert!(db.iter().all(|(_, record)| is_non_empty(record)), "an empty hash");
     }
     check_stakes(keyspace);
     super::memory::check_footprint(keyspace);
 }
 
 /// Stands for the name of a consumer, which is no text that could be read.
-static NAME: &[u8] = b"";
+static CONSUMER_VALUE: &[u8] = b"";
 
 /// The stakes name what is there and nothing else, are of sessions that are open, and are indexed as they are.
 fn check_stakes(keyspace: &Keyspace) {
-    let mut indexed: BTreeMap<Owner, BTreeSet<Spot>> = BTreeMap::new();
-    for (database, home) in (0_u8..).zip(keyspace.bound.homes()) {
-        for (key, stakes) in home.iter().flat_map(|shard| shard.iter()) {
+    let mut indexed: BTreeMap<Owner, BTreeSet<ValuePath>> = BTreeMap::new();
+    for (database, db) in (0_u8..).zip(keyspace.bound.databases()) {
+        for (key, stakes) in db.iter().flat_map(|shard| shard.iter()) {
             assert!(!stakes.is_empty(), "an entry of no stake");
             let record = keyspace.databases[usize::from(database)].get(key);
             for (element, stake) in stakes.iter() {
@@ -325,7 +325,7 @@ fn check_stakes(keyspace: &Keyspace) {
                     }
                     (Some(Value::Stream(stream)), Some(consumer)) => {
                         assert!(stream.has_consumer(consumer) && matches!(stake, Stake::Owned(_)));
-                        Some(NAME)
+                        Some(CONSUMER_VALUE)
                     }
                     other => panic!("{key:?}: a stake in {other:?}"),
                 };
@@ -341,7 +341,7 @@ fn check_stakes(keyspace: &Keyspace) {
                         "it outlives its owner"
                     );
                     let (key, element) = (key.clone(), element.clone());
-                    indexed.entry(owner).or_default().insert(Spot { database, key, element });
+                    indexed.entry(owner).or_default().insert(ValuePath { database, key, element });
                 }
             }
         }

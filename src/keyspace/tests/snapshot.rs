@@ -30,78 +30,78 @@ pub(super) fn restore(chunks: &[Bytes]) -> Result<Keyspace, Error> {
 }
 
 fn filled() -> Runner {
-    let mut script = Runner::new();
+    let mut runner = Runner::new();
     for request in ["SET s v EX 100", "INCR n", "HSET h f v g w", "SET gone x", "DEL gone"] {
-        script.run(request);
+        runner.run(request);
     }
-    script.database = 3;
-    script.run("SET s three");
-    script.run("SWAPDB 3 4");
-    script
+    runner.database = 3;
+    runner.run("SET s three");
+    runner.run("SWAPDB 3 4");
+    runner
 }
 
 #[test]
 fn a_restored_keyspace_is_the_same() {
-    let mut script = filled();
-    let taken = chunks(&script.keyspace);
-    let restored = restore(&taken).unwrap();
-    assert_eq!(chunks(&restored), taken);
-    assert_eq!(restored.snapshot().digest(), script.keyspace.snapshot().digest());
-    assert_eq!(restored.revision(), script.keyspace.revision());
-    assert_eq!(restored.next_deadline(), script.keyspace.next_deadline());
-    let watched = script.watch(&["gone"]);
-    script.keyspace = restored;
-    script.database = 0;
-    script.expect(&[("GET s", "$v"), ("TTL s", ":100"), ("HGET h g", "$w"), ("DBSIZE", ":3")]);
-    assert_eq!(script.exec(watched, &[]), "*[]");
-    script.wait(100_000);
-    script.expect(&[("GET s", "nil"), ("GET n", "$1")]);
+    let mut runner = filled();
+    let encoded = chunks(&runner.keyspace);
+    let restored = restore(&encoded).unwrap();
+    assert_eq!(chunks(&restored), encoded);
+    assert_eq!(restored.snapshot().digest(), runner.keyspace.snapshot().digest());
+    assert_eq!(restored.revision(), runner.keyspace.revision());
+    assert_eq!(restored.next_deadline(), runner.keyspace.next_deadline());
+    let watched = runner.watch(&["gone"]);
+    runner.keyspace = restored;
+    runner.database = 0;
+    runner.expect(&[("GET s", "$v"), ("TTL s", ":100"), ("HGET h g", "$w"), ("DBSIZE", ":3")]);
+    assert_eq!(runner.exec(watched, &[]), "*[]");
+    runner.wait(100_000);
+    runner.expect(&[("GET s", "nil"), ("GET n", "$1")]);
 }
 
 #[test]
 fn writes_after_a_snapshot_do_not_show_in_it() {
-    let mut script = filled();
-    script.database = 0;
-    let before = chunks(&script.keyspace);
-    let snapshot = script.keyspace.snapshot();
+    let mut runner = filled();
+    runner.database = 0;
+    let before = chunks(&runner.keyspace);
+    let snapshot = runner.keyspace.snapshot();
     for request in ["SET s other", "HSET h f x", "DEL n", "SET new 1", "APPEND s x", "FLUSHALL"] {
-        script.run(request);
+        runner.run(request);
     }
     assert_eq!(snapshot.chunks().collect::<Vec<_>>(), before);
-    assert_ne!(chunks(&script.keyspace), before);
+    assert_ne!(chunks(&runner.keyspace), before);
 }
 
 #[test]
 fn a_large_collection_is_split_over_chunks() {
-    let mut script = Runner::new();
+    let mut runner = Runner::new();
     for field in 0..60 {
-        script.run(&format!("HSET h f{field} {}", "v".repeat(50_000)));
+        runner.run(&format!("HSET h f{field} {}", "v".repeat(50_000)));
     }
     for field in 0..40_000 {
-        script.run(&format!("HSET many f{field} v"));
+        runner.run(&format!("HSET many f{field} v"));
     }
-    let taken = chunks(&script.keyspace);
-    assert!(taken.len() > 5, "{} chunks", taken.len());
-    assert!(taken.iter().all(|chunk| chunk.len() <= CHUNK_MAX));
-    assert_eq!(chunks(&restore(&taken).unwrap()), taken);
+    let encoded = chunks(&runner.keyspace);
+    assert!(encoded.len() > 5, "{} chunks", encoded.len());
+    assert!(encoded.iter().all(|chunk| chunk.len() <= CHUNK_MAX));
+    assert_eq!(chunks(&restore(&encoded).unwrap()), encoded);
 }
 
 #[test]
 fn damaged_snapshots_are_refused() {
-    let taken = chunks(&filled().keyspace);
+    let encoded = chunks(&filled().keyspace);
     assert!(matches!(restore(&[]), Err(Error::Incomplete { number: 0 })));
-    let (last, rest) = taken.split_last().unwrap();
+    let (last, rest) = encoded.split_last().unwrap();
     assert!(matches!(restore(rest), Err(Error::Incomplete { .. })));
     assert!(restore(std::slice::from_ref(last)).is_err(), "an end without a start");
-    assert!(restore(&[&taken[..], &taken[..]].concat()).is_err(), "twice");
-    for place in 0..rest[0].len() {
+    assert!(restore(&[&encoded[..], &encoded[..]].concat()).is_err(), "twice");
+    for offset in 0..rest[0].len() {
         let mut damaged = rest[0].to_vec();
-        damaged[place] ^= 1;
-        assert!(restore(&[damaged.into(), last.clone()]).is_err(), "byte {place}");
+        damaged[offset] ^= 1;
+        assert!(restore(&[damaged.into(), last.clone()]).is_err(), "byte {offset}");
     }
 }
 
-fn snapshot_of(items: &[Item]) -> Result<Keyspace, Error> {
+fn restore_items(items: &[Item]) -> Result<Keyspace, Error> {
     let start = Item::Start { format: 2, now: Timestamp::ZERO, revision: 1 };
     let chunk = codec::encode(&[&[start], items].concat());
     let digest = crate::keyspace::records::shards::hash_of(&chunk);
@@ -110,43 +110,43 @@ fn snapshot_of(items: &[Item]) -> Result<Keyspace, Error> {
 }
 
 #[test]
-fn snapshots_that_make_no_sense_are_refused() {
+fn inconsistent_snapshots_are_refused() {
     let key = Bytes::from_static(b"k");
-    let home = Item::Database { number: 0, swapped: 0 };
+    let db = Item::Database { number: 0, swapped: 0 };
     let string = Item::String { key: key.clone(), deadline: None, revision: 1, value: key.clone() };
     let begin = |kind| Item::Collection { key: key.clone(), deadline: None, revision: 1, kind };
     let member = Item::Member(key.clone());
-    assert!(snapshot_of(&[]).is_ok(), "what is made here is sound");
-    assert!(snapshot_of(&[home.clone(), begin(Kind::Members), member.clone()]).is_ok());
-    for (items, what) in [
+    assert!(restore_items(&[]).is_ok(), "what is made here is sound");
+    assert!(restore_items(&[db.clone(), begin(Kind::Members), member.clone()]).is_ok());
+    for (items, case) in [
         (vec![string.clone()], "no database"),
         (vec![Item::Database { number: 16, swapped: 0 }], "database 16"),
-        (vec![home.clone(), string.clone(), string.clone()], "a key twice"),
-        (vec![home.clone(), begin(Kind::Hash)], "an empty collection"),
-        (vec![home.clone(), begin(Kind::Members), member.clone(), member.clone()], "twice"),
-        (vec![home.clone(), begin(Kind::Integers), Item::Integer(2), Item::Integer(1)], "order"),
-        (vec![home.clone(), begin(Kind::Hash), member.clone()], "a member of a hash"),
-        (vec![home.clone(), Item::Until, string.clone()], "the kind of no deadline"),
-        (vec![home.clone(), Item::Until, home.clone()], "the deadline of a database"),
+        (vec![db.clone(), string.clone(), string.clone()], "a key twice"),
+        (vec![db.clone(), begin(Kind::Hash)], "an empty collection"),
+        (vec![db.clone(), begin(Kind::Members), member.clone(), member.clone()], "twice"),
+        (vec![db.clone(), begin(Kind::Integers), Item::Integer(2), Item::Integer(1)], "order"),
+        (vec![db.clone(), begin(Kind::Hash), member.clone()], "a member of a hash"),
+        (vec![db.clone(), Item::Until, string.clone()], "the kind of no deadline"),
+        (vec![db.clone(), Item::Until, db.clone()], "the deadline of a database"),
         (vec![member], "a member of nothing"),
         (vec![Item::Batch { serial: 1, count: 0 }], "a batch of no session"),
         (vec![Item::Part(super::super::snapshot::Part::Waits)], "no waits"),
         (vec![Item::Start { format: 2, now: Timestamp::ZERO, revision: 1 }], "two starts"),
         (vec![Item::Start { format: 99, now: Timestamp::ZERO, revision: 1 }], "another format"),
     ] {
-        assert!(snapshot_of(&items).is_err(), "{what}");
+        assert!(restore_items(&items).is_err(), "{case}");
     }
 }
 
 #[test]
-fn stakes_in_nothing_are_refused() {
+fn dangling_stakes_are_refused() {
     let key = Bytes::from_static(b"k");
     let number = |value| Item::String { key: key.clone(), deadline: None, revision: 1, value };
-    let home = Item::Database { number: 0, swapped: 0 };
-    let string = vec![home.clone(), number(Bytes::from_static(b"12"))];
+    let db = Item::Database { number: 0, swapped: 0 };
+    let string = vec![db.clone(), number(Bytes::from_static(b"12"))];
     let begin = |kind| Item::Collection { key: key.clone(), deadline: None, revision: 1, kind };
-    let set = vec![home.clone(), begin(Kind::Members), Item::Member(key.clone())];
-    let hash = vec![home, begin(Kind::Hash), Item::Field(key.clone(), key.clone())];
+    let set = vec![db.clone(), begin(Kind::Members), Item::Member(key.clone())];
+    let hash = vec![db, begin(Kind::Hash), Item::Field(key.clone(), key.clone())];
     let list = vec![set[0].clone(), begin(Kind::List), Item::Member(key.clone())];
     let session = Item::Session {
         id: SessionId(5),
@@ -162,19 +162,19 @@ fn stakes_in_nothing_are_refused() {
     let none = Stake::Held([].into());
     let no_shares = Stake::Shares { amounts: [].into(), has_rest: true };
     let (whole, element, other) = (None, Some(key.clone()), Some(Bytes::from_static(b"other")));
-    let fed = |before: &[Item], element: &Option<Bytes>, stake: &Stake, after: &[Item]| {
+    let load = |before: &[Item], element: &Option<Bytes>, stake: &Stake, after: &[Item]| {
         let (element, stake) = (element.clone(), stake.clone());
         let stake = Item::Stake { key: key.clone(), element, stake };
-        snapshot_of(&[before, &[stake], after].concat())
+        restore_items(&[before, &[stake], after].concat())
     };
     let open = std::slice::from_ref(&session);
     for (before, element, stake) in
         [(&string, &whole, &owned), (&string, &whole, &shares), (&set, &element, &held)]
     {
-        fed(before, element, stake, open).unwrap();
+        load(before, element, stake, open).unwrap();
     }
-    fed(&hash, &element, &owned, open).unwrap();
-    for (before, element, stake, what) in [
+    load(&hash, &element, &owned, open).unwrap();
+    for (before, element, stake, case) in [
         (&vec![], &whole, &owned, "no database"),
         (&string[..1].to_vec(), &whole, &owned, "no key"),
         (&string, &element, &owned, "an element of a string"),
@@ -188,11 +188,11 @@ fn stakes_in_nothing_are_refused() {
         (&set, &element, &owned, "a member that is owned"),
         (&list, &element, &held, "an element of a list"),
     ] {
-        assert!(fed(before, element, stake, open).is_err(), "{what}");
+        assert!(load(before, element, stake, open).is_err(), "{case}");
     }
-    assert!(fed(&string, &whole, &owned, &[]).is_err(), "a session that is not open");
+    assert!(load(&string, &whole, &owned, &[]).is_err(), "a session that is not open");
     let again = Item::Stake { key: key.clone(), element: None, stake: owned.clone() };
-    assert!(fed(&string, &whole, &shares, &[again, session]).is_err(), "two stakes in one value");
+    assert!(load(&string, &whole, &shares, &[again, session]).is_err(), "two stakes in one value");
 }
 
 /// What a session asks to make the golden state; `=` binds what it writes, `?` makes a claim of a blocking command.
@@ -256,7 +256,7 @@ fn golden_state(requests: &[&str]) -> Keyspace {
 
 /// A snapshot of format 1 as a released version wrote it, of the same state.
 #[test]
-fn the_format_before_is_read() {
+fn format_1_is_still_readable() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path.join("src/keyspace/tests/golden_format_1.txt"));
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
@@ -268,7 +268,7 @@ fn the_format_before_is_read() {
 }
 
 #[test]
-fn elements_of_nobody_are_refused() {
+fn invalid_unconfirmed_elements_are_refused() {
     let key = Bytes::from_static(b"k");
     let wait = WaitId { session: SessionId(5), number: 1 };
     let begin = |database| Item::Unconfirmed {
@@ -287,15 +287,15 @@ fn elements_of_nobody_are_refused() {
         last: 0,
     };
     let member = Item::Member(key.clone());
-    assert!(snapshot_of(&[begin(0), member.clone(), session.clone()]).is_ok());
-    for (items, what) in [
+    assert!(restore_items(&[begin(0), member.clone(), session.clone()]).is_ok());
+    for (items, case) in [
         (vec![begin(0), session.clone()], "no element"),
         (vec![begin(16), member.clone(), session.clone()], "database 16"),
         (vec![begin(0), member.clone()], "a session that is not open"),
         (vec![begin(0), member.clone(), begin(0), member, session], "twice"),
         (vec![Item::Confirms(wait)], "no wait"),
     ] {
-        assert!(snapshot_of(&items).is_err(), "{what}");
+        assert!(restore_items(&items).is_err(), "{case}");
     }
 }
 
@@ -319,9 +319,9 @@ fn with_unix_time(mut keyspace: Keyspace) -> Keyspace {
 #[test]
 fn unix_time_and_the_kinds_of_deadlines_are_in_a_snapshot() {
     let keyspace = with_unix_time(golden_state(&GOLDEN));
-    let taken = chunks(&keyspace);
-    let restored = restore(&taken).unwrap();
-    assert_eq!(chunks(&restored), taken);
+    let encoded = chunks(&keyspace);
+    let restored = restore(&encoded).unwrap();
+    assert_eq!(chunks(&restored), encoded);
     assert_eq!(restored.offset(), Some(UnixOffset::from_millis(-3_600_000)));
     let items = vec![Item::UnixTime { offset: UnixOffset::from_millis(-3_600_000) }, Item::Until];
     let golden = [1, 2, 17, 0xfc, 0xff, 0xdc, 0x6d, 0, 18];
@@ -333,18 +333,18 @@ fn unix_time_and_the_kinds_of_deadlines_are_in_a_snapshot() {
 fn the_golden_snapshot_holds() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let path = path.join("src/keyspace/tests/golden.txt");
-    let mut raised = golden_state(&GOLDEN);
-    super::cluster::agree(&mut raised, Settings::default());
-    super::claims::add_golden(&mut raised, SessionId(5), GOLDEN.len() as u64 + 1);
+    let mut upgraded = golden_state(&GOLDEN);
+    super::cluster::agree(&mut upgraded, Settings::default());
+    super::claims::add_golden(&mut upgraded, SessionId(5), GOLDEN.len() as u64 + 1);
     let file = crate::command::users::UsersFile::parse("user u on >p %R~k &c +get").unwrap();
-    raised.apply_request(raised.now(), &crate::command::users::UsersChange::Load(file).into());
+    upgraded.apply_request(upgraded.now(), &crate::command::users::UsersChange::Load(file).into());
     let mut text = "# Golden bytes of a snapshot, one chunk a line. See snapshot.rs.\n".to_owned();
-    for keyspace in [golden_state(&GOLDEN), raised] {
-        let taken = chunks(&keyspace);
+    for keyspace in [golden_state(&GOLDEN), upgraded] {
+        let encoded = chunks(&keyspace);
         let hex = |chunk: &Bytes| chunk.iter().map(|it| format!("{it:02x}")).collect::<String>();
         text.push_str(&format!("# Level {}\n", keyspace.level()));
-        text.extend(taken.iter().map(|chunk| hex(chunk) + "\n"));
-        assert_eq!(chunks(&restore(&taken).unwrap()), taken);
+        text.extend(encoded.iter().map(|chunk| hex(chunk) + "\n"));
+        assert_eq!(chunks(&restore(&encoded).unwrap()), encoded);
     }
     if std::env::var_os("QUORATE_GOLDEN").is_some() {
         std::fs::write(&path, &text).unwrap();

@@ -29,13 +29,13 @@ impl Log {
 
     #[track_caller]
     fn check(&mut self, session: SessionId, line: &str, expected: &str) {
-        assert_eq!(show(&self.ask(session, NONE, 0, line)), expected, "{line}");
+        assert_eq!(show(&self.execute(session, NONE, 0, line)), expected, "{line}");
     }
 
-    fn through_snapshot(&mut self) {
-        let taken = chunks(&self.keyspace);
-        self.keyspace = restore(&taken).unwrap();
-        assert_eq!(chunks(&self.keyspace), taken);
+    fn round_trip_snapshot(&mut self) {
+        let snapshot = chunks(&self.keyspace);
+        self.keyspace = restore(&snapshot).unwrap();
+        assert_eq!(chunks(&self.keyspace), snapshot);
     }
 }
 
@@ -44,17 +44,17 @@ fn a_player_who_disconnects_leaves_the_queue() {
     let mut log = Log::new();
     let node = log.open(1);
     for (client, line) in [(1, "ZADD q 1 ann"), (2, "ZADD q 2 bob"), (1, "ZINCRBY q 3 eve")] {
-        log.ask(node, Binding::Client(client), 0, line);
+        log.execute(node, Binding::Client(client), 0, line);
     }
     log.check(node, "ZADD q 4 robot", ":1");
-    log.through_snapshot();
-    let taken = log.release(node, 1).taken;
-    let piece = |member: &'static str, score| {
+    log.round_trip_snapshot();
+    let released = log.release(node, 1).taken;
+    let item = |member: &'static str, score| {
         let what = TakenWhat::Scored { member: member.into(), score: Score::new(score).unwrap() };
         Taken { database: 0, key: "q".into(), what, left: Left::Others }
     };
     let owner = Owner { session: node, client: 1 };
-    assert_eq!(taken, [(owner, vec![piece("ann", 1.0), piece("eve", 3.0)])]);
+    assert_eq!(released, [(owner, vec![item("ann", 1.0), item("eve", 3.0)])]);
     log.check(node, "ZRANGE q 0 -1", "*[$bob, $robot]");
     log.end(node);
     let other = log.open(2);
@@ -62,15 +62,15 @@ fn a_player_who_disconnects_leaves_the_queue() {
 }
 
 #[test]
-fn what_a_worker_took_goes_back_with_its_score_and_its_owner() {
+fn unconfirmed_members_are_restored_with_score_and_owner() {
     let mut log = Log::new();
     let (players, worker) = (log.open(1), log.open(2));
-    log.ask(players, Binding::Client(1), 0, "ZADD q 1 ann");
-    log.ask(players, Binding::Client(2), 0, "ZADD q 2 bob");
+    log.execute(players, Binding::Client(1), 0, "ZADD q 1 ann");
+    log.execute(players, Binding::Client(2), 0, "ZADD q 2 bob");
     log.check(players, "ZADD q 3 robot 4 late", ":2");
     let served = log.claim(worker, "BZMPOP 0 2 none q MIN COUNT 3").served;
     assert_eq!(show(&served[0].1), "*[$q, *[*[$ann, ,1], *[$bob, ,2], *[$robot, ,3]]]");
-    log.through_snapshot();
+    log.round_trip_snapshot();
     log.release(players, 1);
     log.check(players, "ZRANGE q 0 -1", "*[$late]");
     log.end(worker);
@@ -80,7 +80,7 @@ fn what_a_worker_took_goes_back_with_its_score_and_its_owner() {
 }
 
 #[test]
-fn a_member_that_came_again_keeps_its_new_score() {
+fn re_added_member_keeps_its_new_score() {
     let mut log = Log::new();
     let (players, worker) = (log.open(1), log.open(2));
     log.check(players, "ZADD q 1 ann 2 bob", ":2");
@@ -94,12 +94,12 @@ fn a_member_that_came_again_keeps_its_new_score() {
 }
 
 #[test]
-fn who_waits_for_a_sorted_set_is_served_behind_who_waits_for_a_list() {
+fn list_waiter_does_not_block_sorted_set_waiter() {
     let mut log = Log::new();
     let node = log.open(1);
     log.claim(node, "BLPOP k 0");
     log.claim(node, "BZPOPMIN k 0");
-    log.through_snapshot();
+    log.round_trip_snapshot();
     let served = log.submit(node, vec![request("ZADD k 1 a 2 b")]).served;
     assert_eq!(served.iter().map(|(_, reply)| show(reply)).collect::<Vec<_>>(), ["*[$k, $a, ,1]"]);
     log.check(node, "DEL k", ":1");

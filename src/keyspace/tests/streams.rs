@@ -17,7 +17,7 @@ use crate::command::{Action, Command, Operation, Reply, Request, StreamId};
 use crate::ids::SessionId;
 use crate::keyspace::Outcome;
 use crate::keyspace::snapshot::{Item, Kind};
-use crate::keyspace::streams::entries::{Stream, Walk};
+use crate::keyspace::streams::entries::{EntryIter, Stream};
 use crate::keyspace::tests::runner::{Runner, show, words};
 use crate::time::UnixOffset;
 
@@ -59,22 +59,24 @@ fn entry((id, fields): &(StreamId, Vec<(Bytes, Bytes)>)) -> (StreamId, Reply) {
 
 fn check(stream: &Stream, model: &Model) {
     assert_eq!(stream.len(), model.len());
-    assert!(Walk::new(stream, StreamId::MIN, StreamId::MAX, false).eq(model.iter().map(entry)));
-    for place in [0, 1, 99, 100, 101, model.len() / 2, model.len().saturating_sub(1)] {
-        let Some((start, _)) = model.get(place) else { continue };
+    assert!(
+        EntryIter::new(stream, StreamId::MIN, StreamId::MAX, false).eq(model.iter().map(entry))
+    );
+    for index in [0, 1, 99, 100, 101, model.len() / 2, model.len().saturating_sub(1)] {
+        let Some((start, _)) = model.get(index) else { continue };
         assert!(stream.contains(*start) && !stream.contains(start.next().unwrap()));
-        assert_eq!(stream.get(*start), Some(entry(&model[place]).1));
-        let end = model[(place + 150).min(model.len() - 1)].0;
+        assert_eq!(stream.get(*start), Some(entry(&model[index]).1));
+        let end = model[(index + 150).min(model.len() - 1)].0;
         let between = model.iter().filter(|(id, _)| (*start..=end).contains(id)).map(entry);
-        assert!(Walk::new(stream, *start, end, false).eq(between.clone()));
-        assert!(Walk::new(stream, *start, end, true).eq(between.rev()));
+        assert!(EntryIter::new(stream, *start, end, false).eq(between.clone()));
+        assert!(EntryIter::new(stream, *start, end, true).eq(between.rev()));
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
     #[test]
-    fn a_stream_is_a_row_of_entries_and_what_shares_it_stays(steps in steps()) {
+    fn stream_matches_model_and_shared_copies_are_unchanged(steps in steps()) {
         let mut next = 1;
         let (mut stream, mut model) = (Arc::new(Stream::default()), Model::new());
         let mut shared = Vec::new();
@@ -99,12 +101,12 @@ proptest! {
                 Step::Remove(..) => assert!(!Arc::make_mut(&mut stream).remove(id(1))),
                 Step::Trim(kept) => {
                     let trim = Trim { kept, is_rough: false, limit: 0 };
-                    let gone = match kept {
-                        TrimRule::Newest(most) => model.len().saturating_sub(usize::try_from(most).unwrap()),
+                    let removed = match kept {
+                        TrimRule::Newest(max_len) => model.len().saturating_sub(usize::try_from(max_len).unwrap()),
                         TrimRule::From(first) => model.partition_point(|(id, _)| *id < first),
                     };
-                    model.drain(..gone);
-                    assert_eq!(Arc::make_mut(&mut stream).trim(trim).0, gone);
+                    model.drain(..removed);
+                    assert_eq!(Arc::make_mut(&mut stream).trim(trim).0, removed);
                 }
                 Step::Share => shared.push((Arc::clone(&stream), model.clone())),
             }
@@ -116,14 +118,14 @@ proptest! {
 
 /// Removes every second entry, or all but the ends, so that blocks lose all they have.
 #[test]
-fn blocks_without_entries_do_not_stay() {
+fn empty_blocks_are_dropped() {
     let mut stream = Stream::default();
     let fields = [(Bytes::from("f"), Bytes::from("v"))];
     (1..=20_000).for_each(|millis| stream.push(id(millis), &fields));
     assert_eq!(stream.count_blocks(), 200);
     assert!((2..20_000).all(|millis| stream.remove(id(millis))));
     assert_eq!((stream.len(), stream.count_blocks()), (2, 2));
-    assert!(stream.pieces() < 100, "{} pieces", stream.pieces());
+    assert!(stream.allocations() < 100, "{} pieces", stream.allocations());
     assert_eq!((stream.first_id(), stream.last_id()), (Some(id(1)), Some(id(20_000))));
 }
 
@@ -131,9 +133,9 @@ const READ: &str = "XREADGROUP GROUP g c STREAMS s >";
 
 #[test]
 fn a_restored_stream_is_the_same() {
-    let mut script = Runner::new();
+    let mut runner = Runner::new();
     for number in 1..=250 {
-        script.run(&format!("XADD s {number} f {number}"));
+        runner.run(&format!("XADD s {number} f {number}"));
     }
     for request in [
         "XDEL s 7 8",
@@ -146,12 +148,12 @@ fn a_restored_stream_is_the_same() {
         "XADD gone 1 f v",
         "XTRIM gone MAXLEN 0",
     ] {
-        script.run(request);
+        runner.run(request);
     }
-    let taken = chunks(&script.keyspace);
-    let mut restored = restore(&taken).unwrap();
-    assert_eq!(chunks(&restored), taken);
-    assert_eq!(restored.snapshot().digest(), script.keyspace.snapshot().digest());
+    let snapshot = chunks(&runner.keyspace);
+    let mut restored = restore(&snapshot).unwrap();
+    assert_eq!(chunks(&restored), snapshot);
+    assert_eq!(restored.snapshot().digest(), runner.keyspace.snapshot().digest());
     let mut other = Runner::new();
     std::mem::swap(&mut other.keyspace, &mut restored);
     for request in [
@@ -165,9 +167,9 @@ fn a_restored_stream_is_the_same() {
         "XADD gone 1 f v",
         "XINFO STREAM empty FULL",
     ] {
-        assert_eq!(script.run(request), other.run(request), "{request}");
+        assert_eq!(runner.run(request), other.run(request), "{request}");
     }
-    assert_eq!(chunks(&script.keyspace), chunks(&other.keyspace));
+    assert_eq!(chunks(&runner.keyspace), chunks(&other.keyspace));
 }
 
 #[test]
@@ -175,9 +177,9 @@ fn ids_grow_though_unix_time_goes_back() {
     let mut log = Log::new();
     let node = log.open(1);
     log.append(Action::SetUnixTime { offset: UnixOffset::from_millis(5_000) });
-    let first = show(&log.ask(node, Binding::None, 0, "XADD s * f v"));
+    let first = show(&log.execute(node, Binding::None, 0, "XADD s * f v"));
     log.append(Action::SetUnixTime { offset: UnixOffset::from_millis(-5_000) });
-    let second = show(&log.ask(node, Binding::None, 0, "XADD s * f v"));
+    let second = show(&log.execute(node, Binding::None, 0, "XADD s * f v"));
     assert_eq!(second, first.replace("-0", "-1"));
 }
 
@@ -199,13 +201,13 @@ fn a_consumer_that_waits_survives_a_snapshot_and_its_entry_stays_pending() {
     submit(&mut log, one, "XGROUP CREATE s g $ MKSTREAM");
     submit(&mut log, one, "XREADGROUP GROUP g a COUNT 1 BLOCK 0 STREAMS s >");
     submit(&mut log, two, "XREADGROUP GROUP g b COUNT 1 BLOCK 0 STREAMS s >");
-    let taken = chunks(&log.keyspace);
-    log.keyspace = restore(&taken).unwrap();
-    assert_eq!(chunks(&log.keyspace), taken);
+    let snapshot = chunks(&log.keyspace);
+    log.keyspace = restore(&snapshot).unwrap();
+    assert_eq!(chunks(&log.keyspace), snapshot);
     let outcome = submit(&mut log, two, "XADD s 1 f v");
     assert_eq!(served(&outcome), [format!("{} @[$s, *[*[$1-0, *[$f, $v]]]]", one.0)]);
     log.end(one);
-    let pending = show(&log.ask(two, Binding::None, 0, "XPENDING s g"));
+    let pending = show(&log.execute(two, Binding::None, 0, "XPENDING s g"));
     assert_eq!(pending, "*[:1, $1-0, $1-0, *[*[$a, $1]]]");
     let outcome = submit(&mut log, two, "DEL s");
     assert_eq!(served(&outcome).len(), 1, "its group has gone");
@@ -213,7 +215,7 @@ fn a_consumer_that_waits_survives_a_snapshot_and_its_entry_stays_pending() {
 }
 
 #[test]
-fn a_consumer_is_told_when_the_time_of_its_stream_has_passed() {
+fn blocked_consumer_gets_nogroup_when_its_stream_expires() {
     let mut log = Log::new();
     let one = log.open(1);
     submit(&mut log, one, "XGROUP CREATE s g $ MKSTREAM");
@@ -226,33 +228,34 @@ fn a_consumer_is_told_when_the_time_of_its_stream_has_passed() {
 }
 
 #[test]
-fn what_is_pending_for_a_client_that_has_gone_is_claimed_at_once() {
+fn pending_entries_of_a_departed_client_are_claimable_at_once() {
     let mut log = Log::new();
     let (one, two) = (log.open(1), log.open(2));
     let client = Binding::Client(5);
     for line in ["XGROUP CREATE s g $ MKSTREAM", "XADD s 1 f v", "XADD s 2 f v", "XADD s 3 f v"] {
-        log.ask(two, Binding::None, 0, line);
+        log.execute(two, Binding::None, 0, line);
     }
-    log.ask(one, client, 0, "XREADGROUP GROUP g a COUNT 1 BLOCK 0 STREAMS s >");
-    log.ask(one, Binding::Node, 0, "XREADGROUP GROUP g b COUNT 1 STREAMS s >");
-    log.ask(two, Binding::None, 0, "XREADGROUP GROUP g c STREAMS s >");
-    let claim =
-        |log: &mut Log| show(&log.ask(two, Binding::None, 0, "XAUTOCLAIM s g d 60000 0 JUSTID"));
+    log.execute(one, client, 0, "XREADGROUP GROUP g a COUNT 1 BLOCK 0 STREAMS s >");
+    log.execute(one, Binding::Node, 0, "XREADGROUP GROUP g b COUNT 1 STREAMS s >");
+    log.execute(two, Binding::None, 0, "XREADGROUP GROUP g c STREAMS s >");
+    let claim = |log: &mut Log| {
+        show(&log.execute(two, Binding::None, 0, "XAUTOCLAIM s g d 60000 0 JUSTID"))
+    };
     assert_eq!(claim(&mut log), "*[$0-0, *[], *[]]");
-    let taken = chunks(&log.keyspace);
-    log.keyspace = restore(&taken).unwrap();
-    assert_eq!(chunks(&log.keyspace), taken);
+    let snapshot = chunks(&log.keyspace);
+    log.keyspace = restore(&snapshot).unwrap();
+    assert_eq!(chunks(&log.keyspace), snapshot);
     log.release(one, 5);
     assert_eq!(claim(&mut log), "*[$0-0, *[$1-0], *[]]");
     log.end(one);
     assert_eq!(claim(&mut log), "*[$0-0, *[$2-0], *[]]");
-    assert_eq!(show(&log.ask(two, Binding::None, 0, "XLEN s")), ":3");
+    assert_eq!(show(&log.execute(two, Binding::None, 0, "XLEN s")), ":3");
 }
 
 /// The items of a small stream. These bytes never change.
 #[test]
 fn the_golden_stream_holds() {
-    let mut script = Runner::new();
+    let mut runner = Runner::new();
     for request in [
         "XADD s 300-1 f a g b",
         "XADD s 300-5 f c g d",
@@ -260,10 +263,10 @@ fn the_golden_stream_holds() {
         "XGROUP CREATE s g 0",
         "XREADGROUP GROUP g c COUNT 1 STREAMS s >",
     ] {
-        script.run(request);
+        runner.run(request);
     }
-    let taken = chunks(&script.keyspace);
-    let items: Vec<Item> = codec::decode(&taken[0]).unwrap();
+    let snapshot = chunks(&runner.keyspace);
+    let items: Vec<Item> = codec::decode(&snapshot[0]).unwrap();
     let is_begin = |item: &Item| matches!(item, Item::Collection { kind: Kind::Stream, .. });
     let begin = items.iter().position(is_begin).unwrap();
     let bytes = codec::encode(&items[begin..begin + 6].to_vec());
@@ -282,15 +285,15 @@ fn the_golden_stream_holds() {
         if let Item::Block { bytes, .. } = item { Some(bytes.clone()) } else { None }
     });
     let block = block.unwrap();
-    for place in 0..block.len() {
+    for len in 0..block.len() {
         let cut = damaged(&|item| {
             if let Item::Block { bytes, .. } = item {
-                *bytes = block.slice(..place);
+                *bytes = block.slice(..len);
             }
         });
         // What ends behind an entry is a block with fewer of them.
-        let is_block = cut.is_ok();
-        assert!(!is_block || [13, 21].contains(&place), "{place} bytes");
+        let is_valid = cut.is_ok();
+        assert!(!is_valid || [13, 21].contains(&len), "{len} bytes");
     }
     assert!(
         damaged(&|item| if let Item::History { last, .. } = item {

@@ -10,10 +10,10 @@ use crate::time::Timestamp;
 
 #[test]
 fn a_transaction_keeps_errors_inside_its_array() {
-    let mut script = Runner::new();
-    let replies = script.exec(Vec::new(), &["SET s v", "INCR s", "SET t 1", "GET t"]);
+    let mut runner = Runner::new();
+    let replies = runner.exec(Vec::new(), &["SET s v", "INCR s", "SET t 1", "GET t"]);
     assert_eq!(replies, "*[+OK, -ERR value is not an integer or out of range, +OK, $1]");
-    assert_eq!(script.exec(Vec::new(), &[]), "*[]");
+    assert_eq!(runner.exec(Vec::new(), &[]), "*[]");
 }
 
 #[test]
@@ -43,65 +43,65 @@ fn a_watched_key_that_changed_aborts() {
         ("SET other 1", "SWAPDB 0 5", false),
         ("SET k 1", "SWAPDB 4 5", false),
     ] {
-        let mut script = Runner::new();
-        script.run(before);
-        let watched = script.watch(&["k"]);
-        script.run(between);
+        let mut runner = Runner::new();
+        runner.run(before);
+        let watched = runner.watch(&["k"]);
+        runner.run(between);
         let expected = if aborts { "nil-array" } else { "*[:1]" };
-        let reply = script.exec(watched, &["SETNX untouched x"]);
+        let reply = runner.exec(watched, &["SETNX untouched x"]);
         assert_eq!(reply, expected, "{before}; WATCH k; {between}");
         let done = if aborts { ":0" } else { ":1" };
-        assert_eq!(script.run("EXISTS untouched"), done);
+        assert_eq!(runner.run("EXISTS untouched"), done);
     }
 }
 
 #[test]
-fn a_key_that_came_and_went_aborts() {
-    let mut script = Runner::new();
-    let watched = script.watch(&["k"]);
-    script.expect(&[("SET k 1", "+OK"), ("DEL k", ":1")]);
-    assert_eq!(script.exec(watched, &[]), "nil-array");
+fn a_key_created_and_deleted_after_the_watch_aborts() {
+    let mut runner = Runner::new();
+    let watched = runner.watch(&["k"]);
+    runner.expect(&[("SET k 1", "+OK"), ("DEL k", ":1")]);
+    assert_eq!(runner.exec(watched, &[]), "nil-array");
 }
 
 #[test]
 fn a_key_that_expired_after_the_watch_aborts() {
-    let mut script = Runner::new();
-    script.run("SET k 1 PX 40");
-    let watched = script.watch(&["k"]);
-    script.wait(41);
-    assert_eq!(script.exec(watched, &[]), "nil-array");
-    let watched = script.watch(&["k"]);
-    assert_eq!(script.exec(watched, &[]), "*[]", "it was gone before this watch");
+    let mut runner = Runner::new();
+    runner.run("SET k 1 PX 40");
+    let watched = runner.watch(&["k"]);
+    runner.wait(41);
+    assert_eq!(runner.exec(watched, &[]), "nil-array");
+    let watched = runner.watch(&["k"]);
+    assert_eq!(runner.exec(watched, &[]), "*[]", "it was gone before this watch");
 }
 
 #[test]
 fn a_key_swapped_in_from_another_database_counts_as_changed() {
-    let mut script = Runner::new();
-    script.database = 5;
-    script.run("SET k five");
-    script.database = 0;
-    script.run("SET k zero");
-    let watched = script.watch(&["k"]);
-    script.run("SWAPDB 5 0");
-    assert_eq!(script.run("GET k"), "$five");
-    assert_eq!(script.exec(watched, &[]), "nil-array");
-    let watched = script.watch(&["k"]);
-    assert_eq!(script.exec(watched, &["GET k"]), "*[$five]");
+    let mut runner = Runner::new();
+    runner.database = 5;
+    runner.run("SET k five");
+    runner.database = 0;
+    runner.run("SET k zero");
+    let watched = runner.watch(&["k"]);
+    runner.run("SWAPDB 5 0");
+    assert_eq!(runner.run("GET k"), "$five");
+    assert_eq!(runner.exec(watched, &[]), "nil-array");
+    let watched = runner.watch(&["k"]);
+    assert_eq!(runner.exec(watched, &["GET k"]), "*[$five]");
 }
 
 #[test]
 fn a_flush_of_more_keys_than_are_remembered_aborts_every_watch_of_a_missing_key() {
-    let mut script = Runner::new();
-    for key in 0..=crate::keyspace::records::deletions::REMEMBERED {
-        script.run(&format!("SET {key} v"));
+    let mut runner = Runner::new();
+    for key in 0..=crate::keyspace::records::deletions::DELETIONS_MAX {
+        runner.run(&format!("SET {key} v"));
     }
-    let watched = script.watch(&["0"]);
-    let never = script.watch(&["never"]);
-    script.run("FLUSHALL");
-    assert_eq!(script.exec(watched, &[]), "nil-array");
-    assert_eq!(script.exec(never, &[]), "nil-array", "too much rather than too little");
-    let later = script.watch(&["0"]);
-    assert_eq!(script.exec(later, &[]), "*[]");
+    let watched = runner.watch(&["0"]);
+    let never = runner.watch(&["never"]);
+    runner.run("FLUSHALL");
+    assert_eq!(runner.exec(watched, &[]), "nil-array");
+    assert_eq!(runner.exec(never, &[]), "nil-array", "too much rather than too little");
+    let later = runner.watch(&["0"]);
+    assert_eq!(runner.exec(later, &[]), "*[]");
 }
 
 fn entry(at: u64, action: Action) -> Entry {
@@ -124,8 +124,8 @@ fn a_repeated_serial_is_answered_and_not_applied() {
     };
     keyspace.apply(7, &entry(1, open));
     let first = keyspace.apply(8, &entry(2, batch(1, "INCR n"))).event;
-    let again = keyspace.apply(9, &entry(3, batch(1, "INCR n"))).event;
-    assert_eq!(first, again);
+    let duplicate = keyspace.apply(9, &entry(3, batch(1, "INCR n"))).event;
+    assert_eq!(first, duplicate);
     let second = keyspace.apply(10, &entry(3, batch(2, "INCR n"))).event;
     assert!(format!("{second:?}").contains("Integer(2)"), "{second:?}");
     keyspace.apply(11, &entry(4, Action::Expire { session: SessionId(7) }));

@@ -21,15 +21,15 @@ use crate::keyspace::{Keyspace, Owner};
 impl Writer<'_> {
     /// Takes what there is; else waits, or replies at once that there is nothing if the caller cannot wait.
     pub(crate) fn blocking(&mut self, command: &BlockingCommand) -> Result<Reply, Error> {
-        let taken = self.take_for(command, command.sources())?;
+        let popped = self.try_pop(command, command.sources())?;
         if let BlockingCommand::ReadGroup { read, .. } = command {
             self.bind_reader(read);
         }
-        if let Some(reply) = taken {
+        if let Some(reply) = popped {
             return Ok(reply);
         }
         if let Some(session) = self.waiter {
-            let wait = self.keyspace.waits.name(session);
+            let wait = self.keyspace.waits.next_id(session);
             self.begin_wait(wait, command, false);
             return Ok(Reply::Blocked(wait));
         }
@@ -52,8 +52,8 @@ impl Writer<'_> {
         let Some(session) = self.waiter else {
             return self.blocking(command);
         };
-        let wait = self.keyspace.waits.name(session);
-        match self.take_and_hold(wait, command, command.sources())? {
+        let wait = self.keyspace.waits.next_id(session);
+        match self.pop_and_hold(wait, command, command.sources())? {
             Some(reply) => served.push((wait, reply)),
             None => self.begin_wait(wait, command, true),
         }
@@ -68,25 +68,25 @@ impl Writer<'_> {
     /// Takes for a waiting client what it waits for, out of what became ready; `None` if it gets nothing. An
     /// error, such as a destination of another type, ends the wait too.
     pub(crate) fn serve(&mut self, key: &Bytes, id: WaitId, wait: &Wait) -> Option<Reply> {
-        let is_there = if wait.command.is_sorted() {
+        let exists = if wait.command.is_sorted() {
             matches!(self.reader().collection::<SortedSet>(key), Ok(Some(_)))
         } else {
             matches!(self.reader().collection::<List>(key), Ok(Some(_)))
         };
-        if !is_there {
+        if !exists {
             return None;
         }
         let key = std::slice::from_ref(key);
-        let taken = if wait.confirms {
-            self.take_and_hold(id, &wait.command, key)
+        let popped = if wait.confirms {
+            self.pop_and_hold(id, &wait.command, key)
         } else {
-            self.take_for(&wait.command, key)
+            self.try_pop(&wait.command, key)
         };
-        taken.unwrap_or_else(|error| Some(error.into()))
+        popped.unwrap_or_else(|error| Some(error.into()))
     }
 
     /// Takes what a command asks for, and holds what is in no list then until the client confirms it.
-    fn take_and_hold(
+    fn pop_and_hold(
         &mut self,
         wait: WaitId,
         command: &BlockingCommand,
@@ -100,29 +100,29 @@ impl Writer<'_> {
             }
             _ => Vec::new(),
         };
-        let reply = self.take_for(command, sources)?;
-        let taken = reply.as_ref().and_then(taken_from).and_then(|(key, taken)| {
+        let reply = self.try_pop(command, sources)?;
+        let popped = reply.as_ref().and_then(split_pop_reply).and_then(|(key, popped)| {
             let held = match command {
                 BlockingCommand::Pop { end, .. } | BlockingCommand::PopFirst { end, .. } => {
-                    PoppedElements::Elements { end: *end, elements: elements(taken) }
+                    PoppedElements::Elements { end: *end, elements: elements(popped) }
                 }
                 BlockingCommand::PopSorted { .. } => {
-                    PoppedElements::Members(members(taken, holders))
+                    PoppedElements::Members(members(popped, holders))
                 }
                 BlockingCommand::Move { .. } | BlockingCommand::ReadGroup { .. } => return None,
             };
             Some((key, held))
         });
-        if let Some((key, held)) = taken {
-            let order = self.keyspace.waits.name(wait.session).number;
-            let taken = Unconfirmed { order, database: self.database, key, deadline, held };
-            self.keyspace.unconfirmed.insert(wait, taken);
+        if let Some((key, held)) = popped {
+            let order = self.keyspace.waits.next_id(wait.session).number;
+            let popped = Unconfirmed { order, database: self.database, key, deadline, held };
+            self.keyspace.unconfirmed.insert(wait, popped);
         }
         Ok(reply)
     }
 
     /// Takes what a command asks for out of the first of `sources` that there is.
-    fn take_for(
+    fn try_pop(
         &mut self,
         command: &BlockingCommand,
         sources: &[Bytes],
@@ -149,13 +149,13 @@ impl Writer<'_> {
         unblocked: bool,
         served: &mut Vec<(WaitId, Reply)>,
     ) -> Reply {
-        let was_there = self.keyspace.waits.remove(wait).is_some();
-        if was_there {
+        let was_waiting = self.keyspace.waits.remove(wait).is_some();
+        if was_waiting {
             let unblocked = unblocked
                 .then(|| Error::text("UNBLOCKED client unblocked via CLIENT UNBLOCK").into());
             served.push((wait, unblocked.unwrap_or(Reply::NilArray)));
         }
-        Reply::flag(was_there)
+        Reply::flag(was_waiting)
     }
 
     /// Lets go what clients have confirmed; ends the waits of those that have gone, and gives back what they were served.
@@ -166,34 +166,34 @@ impl Writer<'_> {
         served: &mut Vec<(WaitId, Reply)>,
     ) -> Reply {
         for wait in confirmed {
-            if let Some(taken) = self.keyspace.unconfirmed.remove(wait) {
-                self.keyspace.removed.held(taken.held);
+            if let Some(popped) = self.keyspace.unconfirmed.remove(wait) {
+                self.keyspace.removed.held(popped.held);
             }
         }
         for wait in abandoned {
             self.end_wait(*wait, false, served);
         }
-        Reply::count(self.keyspace.give_back(abandoned))
+        Reply::count(self.keyspace.requeue(abandoned))
     }
 }
 
 /// From which key the elements of a reply come, and which they are, with scores if they have some.
-fn taken_from(reply: &Reply) -> Option<(Bytes, &[Reply])> {
+fn split_pop_reply(reply: &Reply) -> Option<(Bytes, &[Reply])> {
     let Reply::Array(parts) = reply else { return None };
-    let [Reply::Bulk(key), taken @ ..] = &parts[..] else { return None };
-    Some((key.clone(), if let [Reply::Array(taken)] = taken { &taken[..] } else { taken }))
+    let [Reply::Bulk(key), popped @ ..] = &parts[..] else { return None };
+    Some((key.clone(), if let [Reply::Array(popped)] = popped { &popped[..] } else { popped }))
 }
 
-fn elements(taken: &[Reply]) -> Arc<[Bytes]> {
+fn elements(popped: &[Reply]) -> Arc<[Bytes]> {
     let element =
         |reply: &Reply| if let Reply::Bulk(one) = reply { Some(one.clone()) } else { None };
-    taken.iter().filter_map(element).collect()
+    popped.iter().filter_map(element).collect()
 }
 
-fn members(taken: &[Reply], holders: Vec<BTreeSet<Owner>>) -> Arc<[PoppedMember]> {
+fn members(popped: &[Reply], holders: Vec<BTreeSet<Owner>>) -> Arc<[PoppedMember]> {
     // Without a count, the only member and its score stand by themselves.
-    let only = matches!(taken, [Reply::Bulk(_), ..]).then_some(taken);
-    let pairs = only.into_iter().chain(taken.iter().filter_map(items));
+    let single = matches!(popped, [Reply::Bulk(_), ..]).then_some(popped);
+    let pairs = single.into_iter().chain(popped.iter().filter_map(as_array));
     let holders = holders.into_iter().chain(std::iter::repeat_with(BTreeSet::new));
     let member = |(pair, holders): (&[Reply], _)| match pair {
         [Reply::Bulk(member), Reply::Double(score)] => {
@@ -205,26 +205,26 @@ fn members(taken: &[Reply], holders: Vec<BTreeSet<Owner>>) -> Arc<[PoppedMember]
 }
 
 /// What is in an array.
-fn items(reply: &Reply) -> Option<&[Reply]> {
+fn as_array(reply: &Reply) -> Option<&[Reply]> {
     if let Reply::Array(items) = reply { Some(items) } else { None }
 }
 
 impl Keyspace {
     /// Tells whether a key holds a sorted set.
-    fn is_sorted(&self, (database, key): &WaitKey) -> bool {
+    fn is_sorted_set(&self, (database, key): &WaitKey) -> bool {
         self.live(*database, key).is_some_and(|record| matches!(record.value, Value::Sorted(_)))
     }
 
     /// Gives elements to waiting clients, list by list as they became ready, the first comer first.
     pub(in crate::keyspace) fn serve_waits(&mut self, served: &mut Vec<(WaitId, Reply)>) {
-        while let Some(place) = self.waits.next_ready() {
+        while let Some(key) = self.waits.next_ready() {
             if self.is_replica() {
                 continue;
             }
-            self.serve_readers(&place, served);
-            while let Some((id, wait)) = self.waits.first(&place, self.is_sorted(&place)) {
+            self.serve_readers(&key, served);
+            while let Some((id, wait)) = self.waits.first(&key, self.is_sorted_set(&key)) {
                 let wait = wait.clone();
-                let Some(reply) = self.writer(place.0).serve(&place.1, id, &wait) else {
+                let Some(reply) = self.writer(key.0).serve(&key.1, id, &wait) else {
                     break;
                 };
                 self.waits.remove(id);

@@ -15,8 +15,8 @@ use crate::command::sorted_set::{Condition, Side};
 use crate::ids::{SessionId, WaitId};
 use crate::keyspace::bound::stakes::Stake;
 use crate::keyspace::expiry::deadline::Deadline;
-use crate::keyspace::records::access::{Missing, Writer};
-use crate::keyspace::sorted_sets::members::{SortedSet, Walk};
+use crate::keyspace::records::access::{IfMissing, Writer};
+use crate::keyspace::sorted_sets::members::{RankIter, SortedSet};
 use crate::keyspace::{Keyspace, Owner};
 
 /// What one client has taken.
@@ -65,7 +65,7 @@ impl PoppedElements {
 }
 
 /// All that is held, by its wait.
-pub(crate) type AllUnconfirmed = BTreeMap<WaitId, Unconfirmed>;
+pub(crate) type UnconfirmedByWait = BTreeMap<WaitId, Unconfirmed>;
 
 impl Keyspace {
     /// How many clients have not confirmed what they have taken.
@@ -75,55 +75,55 @@ impl Keyspace {
     }
 
     /// Gives back what the clients of a session have not confirmed.
-    pub(in crate::keyspace) fn give_back_session(&mut self, session: SessionId) {
+    pub(in crate::keyspace) fn requeue_session(&mut self, session: SessionId) {
         let (first, last) = (0, u64::MAX);
         let ids = WaitId { session, number: first }..=WaitId { session, number: last };
         let waits: Vec<_> = self.unconfirmed.range(ids).map(|(wait, _)| *wait).collect();
-        self.give_back(&waits);
+        self.requeue(&waits);
     }
 
     /// Gives back what these clients have not confirmed, the last taken first, so that it stands in the list as before. Tells
     /// how many elements that were.
-    pub(in crate::keyspace) fn give_back(&mut self, waits: &[WaitId]) -> usize {
-        let taken = waits.iter().filter_map(|wait| self.unconfirmed.remove(wait));
-        let mut taken: Vec<_> = taken.collect();
-        taken.sort_by_key(|taken| Reverse(taken.order));
-        if !taken.is_empty() {
+    pub(in crate::keyspace) fn requeue(&mut self, waits: &[WaitId]) -> usize {
+        let popped = waits.iter().filter_map(|wait| self.unconfirmed.remove(wait));
+        let mut popped: Vec<_> = popped.collect();
+        popped.sort_by_key(|popped| Reverse(popped.order));
+        if !popped.is_empty() {
             self.revision = self.revision.saturating_add(1);
         }
-        let back = taken.iter().map(|taken| self.writer(taken.database).put_back(taken));
-        back.fold(0, usize::saturating_add)
+        let counts = popped.iter().map(|popped| self.writer(popped.database).put_back(popped));
+        counts.fold(0, usize::saturating_add)
     }
 
     /// Lets go of members that were bound only to owners that have ended now: they would have left their sorted set too.
     pub(in crate::keyspace) fn release_held(&mut self, is_gone: impl Fn(&Owner) -> bool) {
-        for taken in self.unconfirmed.values_mut() {
-            if let PoppedElements::Members(members) = &mut taken.held
+        for popped in self.unconfirmed.values_mut() {
+            if let PoppedElements::Members(members) = &mut popped.held
                 && members.iter().flat_map(|member| &member.holders).any(&is_gone)
             {
-                let left = members.iter().cloned().filter_map(|mut member| {
+                let remaining = members.iter().cloned().filter_map(|mut member| {
                     let was_bound = !member.holders.is_empty();
                     member.holders.retain(|owner| !is_gone(owner));
                     (!was_bound || !member.holders.is_empty()).then_some(member)
                 });
-                *members = left.collect();
+                *members = remaining.collect();
             }
         }
-        self.unconfirmed.retain(|_, taken| taken.held.len() > 0);
+        self.unconfirmed.retain(|_, popped| popped.held.len() > 0);
     }
 
     /// Forgets what was taken from a database whose keys are all removed: its clients keep it, but it never comes back.
     pub(in crate::keyspace) fn flush_unconfirmed(&mut self, database: u8) {
-        self.unconfirmed.retain(|_, taken| taken.database != database);
+        self.unconfirmed.retain(|_, popped| popped.database != database);
     }
 
     /// Lets what was taken follow its list into another database.
     pub(in crate::keyspace) fn swap_unconfirmed(&mut self, one: u8, other: u8) {
-        for taken in self.unconfirmed.values_mut() {
-            if taken.database == one {
-                taken.database = other;
-            } else if taken.database == other {
-                taken.database = one;
+        for popped in self.unconfirmed.values_mut() {
+            if popped.database == one {
+                popped.database = other;
+            } else if popped.database == other {
+                popped.database = one;
             }
         }
     }
@@ -145,33 +145,33 @@ impl Writer<'_> {
         let holders = |(member, _): (Bytes, f64)| match self
             .keyspace
             .bound
-            .get(&self.spot(key, Some(&member)))
+            .get(&self.value_path(key, Some(&member)))
         {
             Some(Stake::Held(holders)) => holders.clone(),
             Some(Stake::Owned(_) | Stake::Shares { .. }) | None => BTreeSet::new(),
         };
         let is_reversed = side == Side::Highest;
         let ranks = if is_reversed { set.len() - count..set.len() } else { 0..count };
-        Walk::new(Arc::clone(set), ranks, is_reversed).map(holders).collect()
+        RankIter::new(Arc::clone(set), ranks, is_reversed).map(holders).collect()
     }
 
     /// Puts elements back where they were taken; tells how many. A key that is gone meanwhile is made again, with its
     /// deadline. If the key is due, or another type stands in its place, they have gone with it.
-    fn put_back(&mut self, taken: &Unconfirmed) -> usize {
-        let Unconfirmed { key, deadline, held, .. } = taken;
+    fn put_back(&mut self, popped: &Unconfirmed) -> usize {
+        let Unconfirmed { key, deadline, held, .. } = popped;
         if deadline.is_some_and(|deadline| self.clocks().has_passed(deadline)) {
             return 0;
         }
-        let is_there = self.reader().record(key).is_some();
+        let existed = self.reader().record(key).is_some();
         let count = match held {
             PoppedElements::Elements { end, elements } => {
                 let elements: Vec<_> = elements.iter().rev().cloned().collect();
-                self.list_push(key, &elements, *end, Missing::Create).map(|_| elements.len())
+                self.list_push(key, &elements, *end, IfMissing::Create).map(|_| elements.len())
             }
             PoppedElements::Members(members) => self.put_members_back(key, members),
         };
         let Ok(count) = count else { return 0 };
-        if !is_there && deadline.is_some() {
+        if !existed && deadline.is_some() {
             self.set_deadline(key, *deadline);
         }
         count
@@ -179,18 +179,18 @@ impl Writer<'_> {
 
     /// Adds the members that are not there, with their scores and owners; tells how many.
     fn put_members_back(&mut self, key: &Bytes, members: &[PoppedMember]) -> Result<usize, Error> {
-        let there = self.reader().collection::<SortedSet>(key)?;
-        let is_gone =
-            |one: &&PoppedMember| there.is_none_or(|set| set.score(&one.member).is_none());
-        let gone: Vec<_> = members.iter().filter(is_gone).collect();
-        let scored: Vec<_> = gone.iter().map(|one| (one.score, one.member.clone())).collect();
+        let existing = self.reader().collection::<SortedSet>(key)?;
+        let is_missing =
+            |one: &&PoppedMember| existing.is_none_or(|set| set.score(&one.member).is_none());
+        let missing: Vec<_> = members.iter().filter(is_missing).collect();
+        let scored: Vec<_> = missing.iter().map(|one| (one.score, one.member.clone())).collect();
         self.sorted_add(key, &scored, Condition::default())?;
         for PoppedMember { member, holders, .. } in
-            gone.iter().filter(|one| !one.holders.is_empty())
+            missing.iter().filter(|one| !one.holders.is_empty())
         {
-            let spot = self.spot(key, Some(member));
+            let spot = self.value_path(key, Some(member));
             self.keyspace.bound.put(spot, Stake::Held(holders.clone()));
         }
-        Ok(gone.len())
+        Ok(missing.len())
     }
 }

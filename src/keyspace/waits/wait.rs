@@ -28,7 +28,7 @@ pub(crate) struct Wait {
 
 /// All waiting clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(from = "Stored", into = "Stored")]
+#[serde(from = "StoredWaits", into = "StoredWaits")]
 pub(crate) struct Waits {
     /// The last number that was given to a wait. Invariant: no wait has a greater one.
     last: u64,
@@ -45,19 +45,19 @@ pub(crate) struct Waits {
 
 /// What of it stands in a snapshot; the rest follows from it.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredWaits {
     last: u64,
     waits: BTreeMap<WaitId, Wait>,
 }
 
-impl From<Waits> for Stored {
+impl From<Waits> for StoredWaits {
     fn from(waits: Waits) -> Self {
         Self { last: waits.last, waits: waits.waits }
     }
 }
 
-impl From<Stored> for Waits {
-    fn from(stored: Stored) -> Self {
+impl From<StoredWaits> for Waits {
+    fn from(stored: StoredWaits) -> Self {
         let mut waits = Self { last: stored.last, ..Self::default() };
         for (id, wait) in stored.waits {
             waits.insert(id, wait);
@@ -68,7 +68,7 @@ impl From<Stored> for Waits {
 
 impl Waits {
     /// Names the next wait of a session.
-    pub(crate) const fn name(&mut self, session: SessionId) -> WaitId {
+    pub(crate) const fn next_id(&mut self, session: SessionId) -> WaitId {
         self.last = self.last.saturating_add(1);
         WaitId { session, number: self.last }
     }
@@ -76,8 +76,8 @@ impl Waits {
     /// Puts a client into the queue of each of its keys, behind those that were named before.
     pub(crate) fn insert(&mut self, id: WaitId, wait: Wait) {
         for key in wait.command.sources() {
-            let place = (wait.database, key.clone());
-            self.queues.entry(place).or_default().insert(id.number, id);
+            let wait_key = (wait.database, key.clone());
+            self.queues.entry(wait_key).or_default().insert(id.number, id);
         }
         self.consumers += usize::from(wait.command.is_group_read());
         self.waits.insert(id, wait);
@@ -88,11 +88,11 @@ impl Waits {
         let wait = self.waits.remove(&id)?;
         self.consumers -= usize::from(wait.command.is_group_read());
         for key in wait.command.sources() {
-            let place = (wait.database, key.clone());
-            if let Some(queue) = self.queues.get_mut(&place) {
+            let wait_key = (wait.database, key.clone());
+            if let Some(queue) = self.queues.get_mut(&wait_key) {
                 queue.remove(&id.number);
                 if queue.is_empty() {
-                    self.queues.remove(&place);
+                    self.queues.remove(&wait_key);
                 }
             }
         }
@@ -126,9 +126,9 @@ impl Waits {
         if self.waits.is_empty() {
             return;
         }
-        let place = (database, key.clone());
-        if self.queues.contains_key(&place) && self.is_ready.insert(place.clone()) {
-            self.ready.push_back(place);
+        let wait_key = (database, key.clone());
+        if self.queues.contains_key(&wait_key) && self.is_ready.insert(wait_key.clone()) {
+            self.ready.push_back(wait_key);
         }
     }
 
@@ -146,24 +146,24 @@ impl Waits {
     /// Notes that any list of a database may have come to be, or any stream may have gone.
     pub(crate) fn mark_database_ready(&mut self, database: u8) {
         let from = (database, Bytes::new());
-        let places = self.queues.range(from..).map(|(place, _)| place);
-        for place in places.take_while(|place| place.0 == database) {
-            if self.is_ready.insert(place.clone()) {
-                self.ready.push_back(place.clone());
+        let keys = self.queues.range(from..).map(|(wait_key, _)| wait_key);
+        for wait_key in keys.take_while(|wait_key| wait_key.0 == database) {
+            if self.is_ready.insert(wait_key.clone()) {
+                self.ready.push_back(wait_key.clone());
             }
         }
     }
 
     /// The next list worth a look.
     pub(crate) fn next_ready(&mut self) -> Option<WaitKey> {
-        let place = self.ready.pop_front()?;
-        self.is_ready.remove(&place);
-        Some(place)
+        let wait_key = self.ready.pop_front()?;
+        self.is_ready.remove(&wait_key);
+        Some(wait_key)
     }
 
     /// Who waits first for a list behind a key, or for a sorted set.
-    pub(crate) fn first(&self, place: &WaitKey, is_sorted: bool) -> Option<(WaitId, &Wait)> {
-        let all = self.queues.get(place)?.values();
+    pub(crate) fn first(&self, wait_key: &WaitKey, is_sorted: bool) -> Option<(WaitId, &Wait)> {
+        let all = self.queues.get(wait_key)?.values();
         let mut waits = all.filter_map(|id| Some((*id, self.waits.get(id)?)));
         waits.find(|(_, wait)| {
             !wait.command.is_group_read() && wait.command.is_sorted() == is_sorted
@@ -171,8 +171,8 @@ impl Waits {
     }
 
     /// Who waits as a consumer for a stream behind a key, in the order in which they came.
-    pub(crate) fn group_readers(&self, place: &WaitKey) -> Vec<WaitId> {
-        let all = self.queues.get(place).into_iter().flat_map(BTreeMap::values);
+    pub(crate) fn group_readers(&self, wait_key: &WaitKey) -> Vec<WaitId> {
+        let all = self.queues.get(wait_key).into_iter().flat_map(BTreeMap::values);
         all.copied().filter(|id| self.group_read(*id).is_some()).collect()
     }
 
@@ -216,7 +216,7 @@ mod tests {
     }
 
     fn add(waits: &mut Waits, session: u64, keys: &[&'static str]) -> WaitId {
-        let id = waits.name(SessionId(session));
+        let id = waits.next_id(SessionId(session));
         waits.insert(id, wait(keys));
         id
     }
@@ -226,19 +226,19 @@ mod tests {
         let mut waits = Waits::default();
         let first = add(&mut waits, 9, &["a", "b", "a"]);
         let second = add(&mut waits, 1, &["b"]);
-        let gone = add(&mut waits, 1, &["b"]);
-        waits.remove(gone);
+        let removed = add(&mut waits, 1, &["b"]);
+        waits.remove(removed);
         let mut restored: Waits = codec::decode(&codec::encode(&waits)).unwrap();
         assert_eq!(restored, waits);
-        let place = (3, Bytes::from_static(b"b"));
+        let wait_key = (3, Bytes::from_static(b"b"));
         assert_eq!(
-            restored.first(&place, false).unwrap().0,
+            restored.first(&wait_key, false).unwrap().0,
             first,
             "the first comer, whatever its session"
         );
         restored.remove_session(SessionId(9));
-        assert_eq!(restored.first(&place, false).unwrap().0, second);
+        assert_eq!(restored.first(&wait_key, false).unwrap().0, second);
         assert!(!restored.queues.contains_key(&(3, Bytes::from_static(b"a"))));
-        assert_eq!(restored.name(SessionId(1)).number, gone.number + 1);
+        assert_eq!(restored.next_id(SessionId(1)).number, removed.number + 1);
     }
 }

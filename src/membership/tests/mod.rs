@@ -11,10 +11,10 @@ use super::*;
 
 /// Delivers messages after a millisecond to whichever node is at an address.
 #[derive(Clone, Default)]
-struct Network(Arc<Mutex<Wires>>);
+struct Network(Arc<Mutex<NetworkState>>);
 
 #[derive(Default)]
-struct Wires {
+struct NetworkState {
     nodes: BTreeMap<SocketAddr, Weak<Membership>>,
     isolated: BTreeSet<SocketAddr>,
     /// Each message: from where, to where, and its size.
@@ -29,10 +29,10 @@ impl Network {
             let network = network.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(Duration::from_millis(1)).await;
-                let wires = network.0.lock();
-                let is_cut = wires.isolated.contains(&from) || wires.isolated.contains(&to);
-                let target = wires.nodes.get(&to).and_then(Weak::upgrade).filter(|_| !is_cut);
-                drop(wires);
+                let state = network.0.lock();
+                let is_cut = state.isolated.contains(&from) || state.isolated.contains(&to);
+                let target = state.nodes.get(&to).and_then(Weak::upgrade).filter(|_| !is_cut);
+                drop(state);
                 if let Some(target) = target {
                     target.receive(from, &message).unwrap();
                 }
@@ -61,11 +61,11 @@ async fn start(network: &Network, number: u8) -> Node {
 
 async fn start_as(network: &Network, number: u8, node: NodeId, generation: u64) -> Node {
     let address = address(number);
-    let own = Own { cluster: "game".parse().unwrap(), node, generation, address };
+    let local = Own { cluster: "game".parse().unwrap(), node, generation, address };
     let facts = Facts::new(&format!("n{number}"), address, State::Joining);
     let seeds = vec!["10.0.0.1:7400".to_owned()];
     let wire = network.wire(address);
-    let membership = Membership::start(Config::default(), own, wire, seeds, facts).await.unwrap();
+    let membership = Membership::start(Config::default(), local, wire, seeds, facts).await.unwrap();
     let membership = Arc::new(membership);
     network.0.lock().nodes.insert(address, Arc::downgrade(&membership));
     Node { membership }
@@ -73,10 +73,10 @@ async fn start_as(network: &Network, number: u8, node: NodeId, generation: u64) 
 
 impl Node {
     /// Waits until this node's view is as `wanted`, and tells after how long.
-    async fn sees(&self, limit: Duration, wanted: impl Fn(&View) -> bool) -> Duration {
+    async fn wait_for(&self, limit: Duration, condition: impl Fn(&View) -> bool) -> Duration {
         let before = tokio::time::Instant::now();
         let mut changes = self.membership.changes();
-        let seen = timeout(limit, changes.wait_for(|view| wanted(view))).await;
+        let seen = timeout(limit, changes.wait_for(|view| condition(view))).await;
         assert!(seen.is_ok(), "within {limit:?}, only {:#?}", self.membership.view());
         before.elapsed()
     }
@@ -86,11 +86,11 @@ fn alive(view: &View) -> Vec<NodeId> {
     view.values().filter(|member| member.alive).map(|member| member.id).collect()
 }
 
-async fn three(network: &Network) -> [Node; 3] {
+async fn start_three(network: &Network) -> [Node; 3] {
     let nodes = [start(network, 1).await, start(network, 2).await, start(network, 3).await];
     for node in &nodes {
         let all = [id(1), id(2), id(3)];
-        node.sees(Duration::from_secs(5), |view| alive(view) == all).await;
+        node.wait_for(Duration::from_secs(5), |view| alive(view) == all).await;
     }
     nodes
 }
@@ -98,7 +98,7 @@ async fn three(network: &Network) -> [Node; 3] {
 #[tokio::test(start_paused = true)]
 async fn three_nodes_meet_through_one_seed_and_know_each_others_facts() {
     let network = Network::default();
-    let [one, two, three] = three(&network).await;
+    let [one, two, three] = start_three(&network).await;
     for node in [&one, &two] {
         let view = node.membership.view();
         assert_eq!(view[&id(3)].facts, Facts::new("n3", address(3), State::Joining));
@@ -107,70 +107,70 @@ async fn three_nodes_meet_through_one_seed_and_know_each_others_facts() {
     three.membership.set_role("voter").await.unwrap();
     three.membership.set_formation(FormationId::first(9)).await;
     three.membership.set_fact("load", "7").await.unwrap();
-    let told = |view: &View| {
+    let has_facts = |view: &View| {
         let facts = &view[&id(3)].facts;
         facts.state == State::Ready
             && facts.role == "voter"
             && facts.formation == Some(FormationId::first(9))
             && facts.others.get("load").is_some_and(|load| load == "7")
     };
-    three.sees(Duration::from_millis(100), told).await;
+    three.wait_for(Duration::from_millis(100), has_facts).await;
     for node in [&one, &two] {
-        node.sees(Duration::from_secs(2), told).await;
+        node.wait_for(Duration::from_secs(2), has_facts).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_killed_node_is_seen_dead_and_the_others_alive() {
     let network = Network::default();
-    let [one, two, three] = three(&network).await;
+    let [one, two, three] = start_three(&network).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
     drop(three);
     for node in [&one, &two] {
         let gone = |view: &View| alive(view) == [id(1), id(2)];
-        let after = node.sees(Duration::from_secs(5), gone).await;
-        assert!(after < Duration::from_secs(4), "{after:?}");
+        let elapsed = node.wait_for(Duration::from_secs(5), gone).await;
+        assert!(elapsed < Duration::from_secs(4), "{elapsed:?}");
         assert_eq!(node.membership.view()[&id(3)].facts.name, "n3");
     }
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(alive(&one.membership.view()), [id(1), id(2)]);
     // Its next start at the same address comes in as a node of its own.
-    let again = start_as(&network, 3, id(33), 1).await;
+    let restarted = start_as(&network, 3, id(33), 1).await;
     let back = |view: &View| alive(view) == [id(1), id(2), id(33)];
-    for node in [&one, &two, &again] {
-        node.sees(Duration::from_secs(5), back).await;
+    for node in [&one, &two, &restarted] {
+        node.wait_for(Duration::from_secs(5), back).await;
     }
     // The dead start is forgotten in the end.
     let grace = Config::default().dead_grace;
-    one.sees(grace + Duration::from_secs(60), |view| !view.contains_key(&id(3))).await;
+    one.wait_for(grace + Duration::from_secs(60), |view| !view.contains_key(&id(3))).await;
     assert_eq!(alive(&one.membership.view()), [id(1), id(2), id(33)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leaver_is_seen_leaving_before_it_is_gone() {
     let network = Network::default();
-    let [one, two, three] = three(&network).await;
+    let [one, two, three] = start_three(&network).await;
     three.membership.leave().await;
     for node in [&one, &two] {
         let member = &node.membership.view()[&id(3)];
         assert_eq!((member.facts.state, member.alive), (State::Leaving, true));
     }
     drop(three);
-    one.sees(Duration::from_secs(5), |view| !view[&id(3)].alive).await;
+    one.wait_for(Duration::from_secs(5), |view| !view[&id(3)].alive).await;
     assert_eq!(one.membership.view()[&id(3)].facts.state, State::Leaving);
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_the_starts_of_one_id_the_newest_is_shown() {
+async fn view_shows_newest_generation_of_a_node() {
     let network = Network::default();
-    let [one, two, three] = three(&network).await;
+    let [one, two, three] = start_three(&network).await;
     drop(three);
-    let again = start_as(&network, 4, id(3), 2).await;
-    for node in [&one, &two, &again] {
+    let restarted = start_as(&network, 4, id(3), 2).await;
+    for node in [&one, &two, &restarted] {
         let moved = |view: &View| {
             view.get(&id(3)).is_some_and(|m| m.alive && m.facts.address == address(4))
         };
-        node.sees(Duration::from_secs(10), moved).await;
+        node.wait_for(Duration::from_secs(10), moved).await;
         assert_eq!(node.membership.view().len(), 3);
     }
 }
@@ -178,18 +178,18 @@ async fn of_the_starts_of_one_id_the_newest_is_shown() {
 #[tokio::test(start_paused = true)]
 async fn a_cut_node_comes_back_when_the_cut_is_healed() {
     let network = Network::default();
-    let [one, _two, three] = three(&network).await;
+    let [one, _two, three] = start_three(&network).await;
     network.0.lock().isolated.insert(address(3));
-    one.sees(Duration::from_secs(10), |view| !view[&id(3)].alive).await;
-    three.sees(Duration::from_secs(10), |view| alive(view) == [id(3)]).await;
+    one.wait_for(Duration::from_secs(10), |view| !view[&id(3)].alive).await;
+    three.wait_for(Duration::from_secs(10), |view| alive(view) == [id(3)]).await;
     network.0.lock().isolated.clear();
     let all = [id(1), id(2), id(3)];
-    one.sees(Duration::from_secs(10), |view| alive(view) == all).await;
-    three.sees(Duration::from_secs(10), |view| alive(view) == all).await;
+    one.wait_for(Duration::from_secs(10), |view| alive(view) == all).await;
+    three.wait_for(Duration::from_secs(10), |view| alive(view) == all).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_the_gossip_is_told_and_facts_are_bounded() {
+async fn termination_is_reported_and_facts_are_bounded() {
     let network = Network::default();
     let one = start(&network, 1).await;
     let waiting = timeout(Duration::from_secs(1), one.membership.stopped()).await;
@@ -197,11 +197,11 @@ async fn the_end_of_the_gossip_is_told_and_facts_are_bounded() {
     let long = "x".repeat(VALUE_MAX + 1);
     let error = one.membership.set_fact("load", &long).await.unwrap_err().to_string();
     assert_eq!(error, "text of a fact of 1025 exceeds the limit of 1024");
-    let mut set = Ok(());
+    let mut result = Ok(());
     for n in 0..FACTS_MAX {
-        set = set.and(one.membership.set_fact(&format!("fact{n}"), "").await);
+        result = result.and(one.membership.set_fact(&format!("fact{n}"), "").await);
     }
-    assert!(set.unwrap_err().to_string().contains("limit of 64"));
+    assert!(result.unwrap_err().to_string().contains("limit of 64"));
     one.membership.set_formation(FormationId::first(1)).await;
     one.membership.engine.0.abort();
     let error = timeout(Duration::from_secs(1), one.membership.stopped()).await.unwrap();
@@ -209,9 +209,9 @@ async fn the_end_of_the_gossip_is_told_and_facts_are_bounded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_dead_starts_than_a_message_holds_do_not_end_the_gossip() {
+async fn gossip_survives_oversized_digest() {
     let network = Network::default();
-    let [one, two, _three] = three(&network).await;
+    let [one, two, _three] = start_three(&network).await;
     // Each message leaves space, and their nodes together do not.
     for first in [0x10_000, 0x20_000, 0x30_000] {
         let syn = digest::tests::syn("game", first, 600);
@@ -221,8 +221,10 @@ async fn more_dead_starts_than_a_message_holds_do_not_end_the_gossip() {
     let all = [id(1), id(2), id(3), id(4)];
     let four = start(&network, 4).await;
     for node in [&one, &two, &four] {
-        node.sees(Duration::from_secs(20), |view| all.iter().all(|id| alive(view).contains(id)))
-            .await;
+        node.wait_for(Duration::from_secs(20), |view| {
+            all.iter().all(|id| alive(view).contains(id))
+        })
+        .await;
     }
     let ended = timeout(Duration::from_secs(1), one.membership.stopped()).await;
     assert!(ended.is_err(), "{ended:?}");
@@ -237,14 +239,15 @@ fn link(nodes: &[Node]) {
 }
 
 /// Linked nodes whose gossip has slowed down.
-async fn resting(network: &Network, count: u8) -> Vec<Node> {
+async fn idle_fleet(network: &Network, count: u8) -> Vec<Node> {
     let mut nodes = Vec::new();
     for number in 1..=count {
         nodes.push(start(network, number).await);
     }
     link(&nodes);
     for node in &nodes {
-        node.sees(Duration::from_secs(10), |view| alive(view).len() == usize::from(count)).await;
+        node.wait_for(Duration::from_secs(10), |view| alive(view).len() == usize::from(count))
+            .await;
     }
     tokio::time::sleep(Duration::from_secs(11)).await;
     nodes
@@ -257,30 +260,30 @@ async fn sent_within(network: &Network, time: Duration) -> Vec<(SocketAddr, Sock
 }
 
 #[tokio::test(start_paused = true)]
-async fn linked_nodes_gossip_seldom_and_still_pass_news_on_at_once() {
+async fn linked_nodes_gossip_rarely_but_spread_changes_quickly() {
     let network = Network::default();
-    let nodes = resting(&network, 24).await;
+    let nodes = idle_fleet(&network, 24).await;
     let mut changes = nodes[0].membership.changes();
     changes.mark_unchanged();
     let sent = sent_within(&network, Duration::from_secs(60)).await;
     assert!(sent.len() <= 2 * 60 * nodes.len(), "{} messages", sent.len());
     assert!(!changes.has_changed().unwrap(), "nobody seemed dead meanwhile");
     nodes[9].membership.set_state(State::Ready).await;
-    let begun = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     for node in &nodes {
-        let left = Duration::from_secs(2).saturating_sub(begun.elapsed());
-        node.sees(left, |view| view[&id(10)].facts.state == State::Ready).await;
+        let remaining = Duration::from_secs(2).saturating_sub(started.elapsed());
+        node.wait_for(remaining, |view| view[&id(10)].facts.state == State::Ready).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_dies_with_its_link_and_its_last_heartbeats_do_not_bring_it_back() {
     let network = Network::default();
-    let mut nodes = resting(&network, 8).await;
+    let mut nodes = idle_fleet(&network, 8).await;
     nodes.pop();
     link(&nodes);
     for node in &nodes {
-        node.sees(Duration::from_millis(100), |view| !view[&id(8)].alive).await;
+        node.wait_for(Duration::from_millis(100), |view| !view[&id(8)].alive).await;
     }
     let mut changes = nodes[0].membership.changes();
     let back = timeout(Duration::from_secs(60), changes.wait_for(|view| view[&id(8)].alive)).await;
@@ -290,10 +293,10 @@ async fn a_node_dies_with_its_link_and_its_last_heartbeats_do_not_bring_it_back(
 #[tokio::test(start_paused = true)]
 async fn a_node_without_a_link_lives_by_its_heartbeats() {
     let network = Network::default();
-    let nodes = resting(&network, 8).await;
-    for (own, lost) in [(1, 2), (2, 1)] {
-        let others = (1..=8).filter(|number| ![own, lost].contains(number));
-        nodes[usize::from(own) - 1].membership.set_linked(&others.map(id).collect());
+    let nodes = idle_fleet(&network, 8).await;
+    for (node, lost) in [(1, 2), (2, 1)] {
+        let others = (1..=8).filter(|number| ![node, lost].contains(number));
+        nodes[usize::from(node) - 1].membership.set_linked(&others.map(id).collect());
     }
     tokio::time::sleep(Duration::from_secs(4)).await;
     let mut changes = nodes[0].membership.changes();
@@ -304,7 +307,7 @@ async fn a_node_without_a_link_lives_by_its_heartbeats() {
 #[tokio::test(start_paused = true)]
 async fn a_minute_after_many_deaths_messages_are_short_and_each_node_dials_one_of_the_dead() {
     let network = Network::default();
-    let mut nodes = resting(&network, 15).await;
+    let mut nodes = idle_fleet(&network, 15).await;
     nodes.truncate(3);
     link(&nodes);
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -318,9 +321,9 @@ async fn a_minute_after_many_deaths_messages_are_short_and_each_node_dials_one_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_go_on_dialling_a_dead_node_without_seeds_also_those_who_never_saw_it_alive() {
+async fn all_nodes_keep_dialling_dead_seedless_node() {
     let network = Network::default();
-    let mut nodes = resting(&network, 8).await;
+    let mut nodes = idle_fleet(&network, 8).await;
     nodes[7].membership.set_fact(SEEDLESS, "true").await.unwrap();
     for count in [7, 2] {
         tokio::time::sleep(Duration::from_secs(5)).await;

@@ -69,8 +69,8 @@ pub enum Error {
 }
 
 impl From<Mistake> for Error {
-    fn from(mistake: Mistake) -> Self {
-        match mistake {
+    fn from(error: Mistake) -> Self {
+        match error {
             Mistake::Range { key, found, allowed } => Self::Range { key, found, allowed },
             Mistake::Relation { key, found, rule, other, other_found } => {
                 Self::Relation { key, found, rule, other, other_found }

@@ -50,13 +50,13 @@ impl<B, E> DerefMut for Extended<B, E> {
 
 impl<'de, B: Deserialize<'de>, E: Extension> Deserialize<'de> for Extended<B, E> {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        input.deserialize_map(Both(PhantomData))
+        input.deserialize_map(ExtendedVisitor(PhantomData))
     }
 }
 
-struct Both<B, E>(PhantomData<(B, E)>);
+struct ExtendedVisitor<B, E>(PhantomData<(B, E)>);
 
-impl<'de, B: Deserialize<'de>, E: Extension> Visitor<'de> for Both<B, E> {
+impl<'de, B: Deserialize<'de>, E: Extension> Visitor<'de> for ExtendedVisitor<B, E> {
     type Value = Extended<B, E>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -65,18 +65,18 @@ impl<'de, B: Deserialize<'de>, E: Extension> Visitor<'de> for Both<B, E> {
 
     fn visit_map<A: MapAccess<'de>>(self, table: A) -> Result<Self::Value, A::Error> {
         let mut extension = E::default();
-        let rest = Rest { table, extension: &mut extension };
+        let rest = BaseEntries { table, extension: &mut extension };
         Ok(Extended { base: B::deserialize(MapAccessDeserializer::new(rest))?, extension })
     }
 }
 
 /// A table without the keys that the extension takes.
-struct Rest<'a, A, E> {
+struct BaseEntries<'a, A, E> {
     table: A,
     extension: &'a mut E,
 }
 
-impl<'de, A: MapAccess<'de>, E: Extension> MapAccess<'de> for Rest<'_, A, E> {
+impl<'de, A: MapAccess<'de>, E: Extension> MapAccess<'de> for BaseEntries<'_, A, E> {
     type Error = A::Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
@@ -84,7 +84,7 @@ impl<'de, A: MapAccess<'de>, E: Extension> MapAccess<'de> for Rest<'_, A, E> {
         mut base: K,
     ) -> Result<Option<K::Value>, A::Error> {
         loop {
-            match self.table.next_key_seed(KeyReader { base, taken: E::KEYS })? {
+            match self.table.next_key_seed(KeyReader { base, extension_keys: E::KEYS })? {
                 None => return Ok(None),
                 Some(Key::Base(key)) => return Ok(Some(key)),
                 Some(Key::Extension(key, unused)) => {
@@ -102,7 +102,7 @@ impl<'de, A: MapAccess<'de>, E: Extension> MapAccess<'de> for Rest<'_, A, E> {
 
 struct KeyReader<K> {
     base: K,
-    taken: &'static [&'static str],
+    extension_keys: &'static [&'static str],
 }
 
 enum Key<K, V> {
@@ -115,7 +115,7 @@ impl<'de, K: DeserializeSeed<'de>> DeserializeSeed<'de> for KeyReader<K> {
 
     fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Self::Value, D::Error> {
         let key = String::deserialize(input)?;
-        if self.taken.contains(&key.as_str()) {
+        if self.extension_keys.contains(&key.as_str()) {
             return Ok(Key::Extension(key, self.base));
         }
         self.base.deserialize(IntoDeserializer::<D::Error>::into_deserializer(key)).map(Key::Base)

@@ -8,11 +8,11 @@ mod bridge;
 mod error;
 mod extended;
 mod password;
-mod relations;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod url;
+mod validation;
 
 use std::path::PathBuf;
 
@@ -23,9 +23,9 @@ pub use self::bridge::BridgeConfig;
 pub use self::error::Error;
 pub use self::extended::{Extended, Extension};
 pub use self::password::Password;
-pub(super) use self::relations::FRAME_MARGIN;
 pub use self::tables::{ClusterConfig, LostMajority, NodeConfig};
 pub use self::url::Url;
+pub(super) use self::validation::FRAME_MARGIN;
 use super::bind::Bind;
 #[doc(inline)]
 pub use crate::command::eviction::EvictionPolicy;

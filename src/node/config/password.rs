@@ -45,10 +45,10 @@ impl Password {
     /// Tells whether `attempt` is the password, in a time that does not depend on where they differ.
     #[must_use]
     pub fn matches(&self, attempt: &[u8]) -> bool {
-        let own = self.0.as_bytes();
-        let mut difference = u8::from(own.len() != attempt.len());
-        for (at, byte) in attempt.iter().enumerate() {
-            difference |= byte ^ own.get(at % own.len().max(1)).unwrap_or(&0);
+        let expected = self.0.as_bytes();
+        let mut difference = u8::from(expected.len() != attempt.len());
+        for (index, byte) in attempt.iter().enumerate() {
+            difference |= byte ^ expected.get(index % expected.len().max(1)).unwrap_or(&0);
         }
         std::hint::black_box(difference) == 0
     }

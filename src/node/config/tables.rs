@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::Level;
 use crate::command::eviction::EvictionPolicy;
 use crate::command::settings::{Setting, Settings, nanoseconds};
-use crate::consensus::{LEVEL_WAIT, as_compared};
+use crate::consensus::{LEVEL_WAIT, handshake_settings};
 use crate::ids::Label;
 use crate::keyspace::Flags;
 use crate::membership::Resolver;
@@ -156,7 +156,7 @@ impl ClusterConfig {
     /// Lists the same as text, as the hello between two nodes carries it.
     #[must_use]
     pub fn settings(&self) -> Vec<(String, String)> {
-        as_compared(&self.shared())
+        handshake_settings(&self.shared())
     }
 
     pub(crate) fn supported_level(&self) -> Level {

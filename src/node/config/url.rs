@@ -14,12 +14,12 @@ use crate::time::duration_text;
 use crate::transport::Secret;
 
 const SCHEME: &str = "quorate://";
-const FORM: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";
+const SYNTAX_HINT: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";
 const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait";
 /// The most hosts of a URL.
 const HOSTS_MAX: usize = 256;
 /// A longer word is not repeated in an error: it may be a secret in the wrong place.
-const SHOWN_MAX: usize = 40;
+const QUOTED_LEN_MAX: usize = 40;
 
 /// The setting with which the processes of many machines find each other.
 ///
@@ -55,30 +55,31 @@ pub struct Url {
     zone: Option<String>,
 }
 
-fn wrong(what: impl Into<String>) -> Error {
-    Error::Url(what.into())
+fn url_error(message: impl Into<String>) -> Error {
+    Error::Url(message.into())
 }
 
-fn shown(word: &str) -> String {
-    if word.len() > SHOWN_MAX {
+fn quoted(word: &str) -> String {
+    if word.len() > QUOTED_LEN_MAX {
         return format!("a text of {} bytes", word.len());
     }
     format!("'{}'", word.escape_debug())
 }
 
 /// Parses `SECRET[,SECRET]`.
-fn secrets(text: &str) -> Result<Secret, Error> {
-    let parse =
-        |text, which| Secret::from_text(text).map_err(|error| wrong(format!("{which}{error}")));
+fn parse_secrets(text: &str) -> Result<Secret, Error> {
+    let parse = |text, prefix| {
+        Secret::from_text(text).map_err(|error| url_error(format!("{prefix}{error}")))
+    };
     match text.split(',').collect::<Vec<_>>()[..] {
         [only] => parse(only, ""),
         [first, second] => Ok(parse(first, "")?.with_second(parse(second, "the second ")?)),
-        _ => Err(wrong("it has more than two secrets")),
+        _ => Err(url_error("it has more than two secrets")),
     }
 }
 
 /// Reads `HOST[:PORT]`. An IPv6 address needs brackets only before a port.
-fn seed(text: &str) -> Result<String, Error> {
+fn parse_seed(text: &str) -> Result<String, Error> {
     if let Ok(address) = text.parse::<Ipv6Addr>() {
         return Ok(format!("[{address}]:{}", Url::PORT));
     }
@@ -87,7 +88,7 @@ fn seed(text: &str) -> Result<String, Error> {
         None => (text, Some(Url::PORT)),
     };
     let port =
-        port.ok_or_else(|| wrong(format!("the port of {} is not 1 to 65535", shown(text))))?;
+        port.ok_or_else(|| url_error(format!("the port of {} is not 1 to 65535", quoted(text))))?;
     let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_label = |it: &str| {
         let is_plain = it.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_');
@@ -95,7 +96,7 @@ fn seed(text: &str) -> Result<String, Error> {
     };
     let is_name = || host.len() <= 254 && host.trim_end_matches('.').split('.').all(is_label);
     if !inner.map_or_else(is_name, |inner| inner.parse::<Ipv6Addr>().is_ok()) {
-        return Err(wrong(format!("{} is neither an address nor a DNS name", shown(host))));
+        return Err(url_error(format!("{} is neither an address nor a DNS name", quoted(host))));
     }
     Ok(format!("{host}:{port}"))
 }
@@ -108,26 +109,33 @@ impl FromStr for Url {
         let text = text.trim().trim_matches(['"', '\'']);
         let rest = text
             .strip_prefix(SCHEME)
-            .ok_or_else(|| wrong(format!("it does not begin with {SCHEME}; {FORM}")))?;
-        let (secret, rest) =
-            rest.split_once('@').ok_or_else(|| wrong(format!("it has no SECRET@; {FORM}")))?;
-        let secret = secrets(secret)?;
+            .ok_or_else(|| url_error(format!("it does not begin with {SCHEME}; {SYNTAX_HINT}")))?;
+        let (secret, rest) = rest
+            .split_once('@')
+            .ok_or_else(|| url_error(format!("it has no SECRET@; {SYNTAX_HINT}")))?;
+        let secret = parse_secrets(secret)?;
         let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
         let (hosts, cluster) = rest.split_once('/').unwrap_or((rest, ""));
         let hosts: Vec<_> =
             hosts.split(',').map(str::trim).filter(|host| !host.is_empty()).collect();
         if !(1..=HOSTS_MAX).contains(&hosts.len()) {
-            return Err(wrong(format!("it has {} hosts, and needs 1 to {HOSTS_MAX}", hosts.len())));
+            return Err(url_error(format!(
+                "it has {} hosts, and needs 1 to {HOSTS_MAX}",
+                hosts.len()
+            )));
         }
         let cluster = Some(cluster.trim_end_matches('/')).filter(|name| !name.is_empty());
         let label = |name: &str| {
             name.parse().map_err(|_| {
-                wrong(format!("the cluster {} is not 1 to 63 of a-z, 0-9 and '-'", shown(name)))
+                url_error(format!(
+                    "the cluster {} is not 1 to 63 of a-z, 0-9 and '-'",
+                    quoted(name)
+                ))
             })
         };
         let mut url = Self {
             secret,
-            seeds: hosts.into_iter().map(seed).collect::<Result<_, _>>()?,
+            seeds: hosts.into_iter().map(parse_seed).collect::<Result<_, _>>()?,
             cluster: cluster.map(label).transpose()?,
             advertise: None,
             keep_state: None,
@@ -141,7 +149,7 @@ impl FromStr for Url {
         };
         for option in options.split('&').filter(|option| !option.is_empty()) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
-            url.set(name, value)?;
+            url.set_option(name, value)?;
         }
         Ok(url)
     }
@@ -212,29 +220,31 @@ impl Url {
         }
     }
 
-    fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        let not = |allowed: &str| wrong(format!("{name} of {} is not {allowed}", shown(value)));
-        let switch = || value.parse().map(Some).map_err(|_| not("true or false"));
-        let time = || duration_text::parse(value).map(Some).map_err(|_| not("a time such as 10s"));
+    fn set_option(&mut self, name: &str, value: &str) -> Result<(), Error> {
+        let expected =
+            |allowed: &str| url_error(format!("{name} of {} is not {allowed}", quoted(value)));
+        let boolean = || value.parse().map(Some).map_err(|_| expected("true or false"));
+        let time =
+            || duration_text::parse(value).map(Some).map_err(|_| expected("a time such as 10s"));
         match (name, value) {
             ("lost_majority", "wait") => self.lost_majority = Some(LostMajority::Wait),
             ("lost_majority", "continue") => self.lost_majority = Some(LostMajority::Continue),
-            ("lost_majority", _) => return Err(not("wait or continue")),
+            ("lost_majority", _) => return Err(expected("wait or continue")),
             ("lost_majority_after", _) => self.lost_majority_after = time()?,
             ("keep_state", _) => self.keep_state = time()?,
             ("bootstrap_wait", _) => self.bootstrap_wait = time()?,
-            ("join_only", _) => self.join_only = switch()?,
-            ("vote", _) => self.vote = switch()?,
+            ("join_only", _) => self.join_only = boolean()?,
+            ("vote", _) => self.vote = boolean()?,
             ("voters", "1" | "3" | "5") => self.voters = value.parse().ok(),
-            ("voters", _) => return Err(not("1, 3 or 5")),
+            ("voters", _) => return Err(expected("1, 3 or 5")),
             ("zone", _) => self.zone = Some(value.to_owned()),
             ("advertise", _) => {
-                self.advertise = Some(value.parse().map_err(|_| not("an IP address"))?)
+                self.advertise = Some(value.parse().map_err(|_| expected("an IP address"))?)
             }
             _ => {
-                return Err(wrong(format!(
+                return Err(url_error(format!(
                     "{} is not an option; the options are: {OPTIONS}",
-                    shown(name)
+                    quoted(name)
                 )));
             }
         }
@@ -253,13 +263,14 @@ mod tests {
         "c0ffee11".repeat(8)
     }
 
-    fn read(rest: &str) -> Result<Url, Error> {
+    fn parse_url(rest: &str) -> Result<Url, Error> {
         format!("quorate://{}@{rest}", secret()).parse()
     }
 
     #[test]
     fn hosts_may_be_names_or_addresses_of_both_families() {
-        let url = read("a.internal,10.0.0.1:9, [fdaa::1],[fdaa::2]:8,fdaa::3,b.svc./").unwrap();
+        let url =
+            parse_url("a.internal,10.0.0.1:9, [fdaa::1],[fdaa::2]:8,fdaa::3,b.svc./").unwrap();
         let seeds =
             "a.internal:7370 10.0.0.1:9 [fdaa::1]:7370 [fdaa::2]:8 [fdaa::3]:7370 b.svc.:7370";
         assert_eq!((url.seeds.join(" ").as_str(), url.cluster), (seeds, None));
@@ -268,8 +279,9 @@ mod tests {
 
     #[test]
     fn a_url_sets_its_keys_and_leaves_the_others() {
-        let url = read("a/arena?lost_majority=continue&lost_majority_after=4s&vote=false&voters=3")
-            .unwrap();
+        let url =
+            parse_url("a/arena?lost_majority=continue&lost_majority_after=4s&vote=false&voters=3")
+                .unwrap();
         let mut config = Config::default();
         url.apply(&mut config);
         url.apply(&mut config);
@@ -290,9 +302,9 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_named_and_the_secret_is_not() {
+    fn errors_name_the_problem_but_not_the_secret() {
         let secret = secret();
-        for (text, named) in [
+        for (text, expected) in [
             (format!("redis://{secret}@a"), "does not begin"),
             (format!("quorate://{secret}"), "no SECRET@"),
             (format!("quorate://a@{secret}"), "hexadecimal"),
@@ -310,16 +322,16 @@ mod tests {
             (format!("quorate://{secret}@a?bootstrap_wait=soon"), "a time"),
         ] {
             let error = text.parse::<Url>().unwrap_err().to_string();
-            assert!(error.contains(named) && !error.contains("c0ffee"), "{error}");
+            assert!(error.contains(expected) && !error.contains("c0ffee"), "{error}");
         }
-        let url = read("a").unwrap();
+        let url = parse_url("a").unwrap();
         assert!(!format!("{url} {url:?}").contains("c0ffee"));
     }
 
     proptest! {
         #[test]
         fn any_text_gives_an_error_or_seeds_that_a_node_takes(rest in r"[a-c0-2\[\]:,./?&=é -]{0,24}") {
-            if let Ok(url) = read(&rest) {
+            if let Ok(url) = parse_url(&rest) {
                 let mut config = Config::default();
                 url.apply(&mut config);
                 prop_assert_eq!(config.check(), Ok(()));

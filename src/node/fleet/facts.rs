@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::consensus::{Traits, settled};
+use crate::consensus::{NodeTraits, with_hysteresis};
 use crate::membership::{Facts, SEEDLESS, View};
 use crate::node::lifecycle::Phase;
 use crate::node::{Config, Node};
@@ -18,34 +18,34 @@ const BOOT: &str = "boot";
 /// In milliseconds; see [`Traits::distance`].
 const DISTANCE: &str = "distance";
 /// Told by a node that may bootstrap, or whose machine remembers a cluster: the index that it remembers.
-pub(super) const FOUNDS: &str = "founds";
+pub(super) const STORED_INDEX: &str = "founds";
 /// Told by the node that has founded a cluster: the index of the state that it has begun with.
-pub(super) const BEGAN: &str = "began";
+pub(super) const START_INDEX: &str = "began";
 /// See `merge.rs`.
-pub(super) const BROUGHT: &str = "brought";
+pub(super) const MERGE_PROGRESS: &str = "brought";
 
 /// How often the distance is looked at.
-const LOOK: Duration = Duration::from_secs(1);
+const DISTANCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The facts with which a node starts.
-pub(in crate::node) fn first_facts(
+pub(in crate::node) fn initial_facts(
     config: &Config,
     is_durable: bool,
     boot: Option<String>,
-    founds: Option<u64>,
+    stored_index: Option<u64>,
 ) -> BTreeMap<String, String> {
     let facts = [
         (DISK, Some(is_durable.to_string())),
         (VOTE, Some(config.node.vote.to_string())),
-        (BOOT, boot.map(|boot| digest(&boot).to_string())),
-        (FOUNDS, founds.map(|index| index.to_string())),
-        (SEEDLESS, founds.filter(|_| config.node.seeds.is_empty()).map(|_| true.to_string())),
+        (BOOT, boot.map(|boot| fnv1a(&boot).to_string())),
+        (STORED_INDEX, stored_index.map(|index| index.to_string())),
+        (SEEDLESS, stored_index.filter(|_| config.node.seeds.is_empty()).map(|_| true.to_string())),
     ];
     facts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))).collect()
 }
 
 /// FNV-1a.
-fn digest(text: &str) -> u64 {
+fn fnv1a(text: &str) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }
@@ -59,8 +59,8 @@ pub(in crate::node) fn is_in_memory(facts: &Facts) -> bool {
     read(facts, DISK) == Some(false)
 }
 
-fn traits(facts: &Facts) -> Option<Traits> {
-    Some(Traits {
+fn traits(facts: &Facts) -> Option<NodeTraits> {
+    Some(NodeTraits {
         is_durable: read(facts, DISK)?,
         may_vote: read(facts, VOTE).unwrap_or(true) || crate::node::drain::is_draining(facts),
         boot: read(facts, BOOT),
@@ -69,15 +69,15 @@ fn traits(facts: &Facts) -> Option<Traits> {
 }
 
 /// Passes what the nodes say about themselves to consensus.
-pub(super) fn pass_traits(node: &Node, view: &View) {
+pub(super) fn forward_traits(node: &Node, view: &View) {
     let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
     node.0.consensus.set_traits(all.collect());
 }
 
 /// Tells consensus of the others, and the others of this node's distance. Runs until the node leaves.
 pub(super) async fn run(node: &Node) {
-    let (mut views, mut looks) = (node.0.membership.changes(), beat::every(LOOK));
-    let mut told = Duration::ZERO;
+    let (mut views, mut ticks) = (node.0.membership.changes(), beat::every(DISTANCE_POLL_INTERVAL));
+    let mut gossiped = Duration::ZERO;
     views.mark_changed();
     while node.phase() < Phase::Leaving {
         tokio::select! {
@@ -86,11 +86,11 @@ pub(super) async fn run(node: &Node) {
                     return;
                 }
                 let view = views.borrow_and_update().clone();
-                pass_traits(node, &view);
+                forward_traits(node, &view);
             }
-            _ = looks.tick() => {
-                let distance = settled(told, node.0.consensus.distance());
-                if std::mem::replace(&mut told, distance) != distance {
+            _ = ticks.tick() => {
+                let distance = with_hysteresis(gossiped, node.0.consensus.distance());
+                if std::mem::replace(&mut gossiped, distance) != distance {
                     node.0.membership.put(DISTANCE, &distance.as_millis().to_string()).await;
                 }
             }

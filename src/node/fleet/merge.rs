@@ -14,43 +14,43 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::facts::BROUGHT;
+use super::facts::MERGE_PROGRESS;
 use super::merge_files;
 use super::merge_marker::Marker;
 use crate::command::{Level, Reply, Request};
-use crate::consensus::{Brought, Error};
+use crate::consensus::{DivergedState, Error};
 use crate::ids::FormationId;
 use crate::keyspace::Keyspace;
 use crate::keyspace::merge::{Carry, Difference, Item, Scope};
 use crate::membership::Member;
 use crate::node::{Claim, ClaimError, Node};
 
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the other nodes of the cluster that has yielded are waited for.
-const OTHERS_MAX: Duration = Duration::from_secs(5);
+const YIELD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one that has more is waited for.
-const TURN_MAX: Duration = Duration::from_secs(120);
+const DEFER_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many keys and bytes go into one log entry, unless one key is larger.
-const BATCH: (usize, u64) = (256, 512 * 1024);
+const BATCH_LIMITS: (usize, u64) = (256, 512 * 1024);
 /// How long to wait after a save has failed.
-const SAVE_AGAIN: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How many conflicts the report names.
-const NAMED_MAX: usize = 5;
+const REPORTED_CONFLICTS_MAX: usize = 5;
 
 /// Tells the others what this node has brought, and sees to it in a task of its own.
-pub(super) async fn begin(node: &Node, brought: Brought) {
-    node.0.held.bring_epoch(brought.keyspace.claims().last_epoch());
-    if brought.keyspace.revision() <= brought.since {
+pub(super) async fn start(node: &Node, branch: DivergedState) {
+    node.0.local_claims.carry_over_epoch(branch.keyspace.claims().last_epoch());
+    if branch.keyspace.revision() <= branch.since {
         return;
     }
-    let told = format!("{} {}", brought.formation, brought.applied);
-    node.0.membership.put(BROUGHT, &format!("{told} open")).await;
+    let position = format!("{} {}", branch.formation, branch.applied);
+    node.0.membership.put(MERGE_PROGRESS, &format!("{position} open")).await;
     let node = node.clone();
     tokio::spawn(async move {
         let work = async {
-            if is_chosen(&node, &brought).await {
-                merge(&node, &brought).await;
-                node.0.membership.put(BROUGHT, &format!("{told} done")).await;
+            if wait_for_turn(&node, &branch).await {
+                merge(&node, &branch).await;
+                node.0.membership.put(MERGE_PROGRESS, &format!("{position} done")).await;
             }
         };
         tokio::select! {
@@ -59,34 +59,38 @@ pub(super) async fn begin(node: &Node, brought: Brought) {
             () = work => {}
         }
         // Keeps the whole value alive until here.
-        drop(brought);
+        drop(branch);
     });
 }
 
 /// What a member has brought from `formation`, and whether it has carried that over.
-fn brought_by(member: &Member, formation: FormationId) -> Option<(u64, bool)> {
-    let mut words = member.facts.others.get(BROUGHT)?.split(' ');
+fn merge_progress(member: &Member, formation: FormationId) -> Option<(u64, bool)> {
+    let mut words = member.facts.others.get(MERGE_PROGRESS)?.split(' ');
     (words.next()?.parse() == Ok(formation)).then_some(())?;
     Some((words.next()?.parse().ok()?, words.next()? == "done"))
 }
 
 /// Waits until it is this node's turn, or another has done the work.
-async fn is_chosen(node: &Node, brought: &Brought) -> bool {
-    let (began, own) = (Instant::now(), (brought.applied, node.0.id));
+async fn wait_for_turn(node: &Node, branch: &DivergedState) -> bool {
+    let (started, rank) = (Instant::now(), (branch.applied, node.0.id));
     loop {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         let view = node.0.membership.view();
-        let told = |member: &Member| brought_by(member, brought.formation);
-        if view.values().filter_map(told).any(|(applied, is_done)| is_done && applied >= own.0) {
+        let progress = |member: &Member| merge_progress(member, branch.formation);
+        if view.values().filter_map(progress).any(|(applied, is_done)| is_done && applied >= rank.0)
+        {
             return false;
         }
-        let mut living = view.values().filter(|it| it.alive && it.id != own.1);
-        let is_awaited = living.any(|member| {
-            let is_there = member.facts.formation == Some(brought.formation);
-            let has_more = told(member).is_some_and(|(applied, _)| (applied, member.id) > own);
-            is_there && began.elapsed() < OTHERS_MAX || has_more && began.elapsed() < TURN_MAX
+        let mut peers = view.values().filter(|it| it.alive && it.id != rank.1);
+        let must_wait = peers.any(|member| {
+            let is_on_branch = member.facts.formation == Some(branch.formation);
+            let is_ahead = progress(member).is_some_and(|(applied, _)| (applied, member.id) > rank);
+            is_on_branch && started.elapsed() < YIELD_TIMEOUT
+                || is_ahead && started.elapsed() < DEFER_TIMEOUT
         });
-        if !is_awaited && node.0.consensus.is_led() && node.0.consensus.confirm_read().await.is_ok()
+        if !must_wait
+            && node.0.consensus.has_leader()
+            && node.0.consensus.confirm_read().await.is_ok()
         {
             return true;
         }
@@ -94,7 +98,7 @@ async fn is_chosen(node: &Node, brought: &Brought) -> bool {
 }
 
 /// Does long work on another thread, except in a simulation.
-async fn aside<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     node: &Node,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
@@ -105,59 +109,63 @@ async fn aside<T: Send + 'static>(
 }
 
 /// The two states that a merge compares.
-struct Sides {
+struct MergeInputs {
     yielded: Keyspace,
     winner: Keyspace,
 }
 
 /// Returns once all changes of `brought` are in the state or in a file.
-pub(super) async fn merge(node: &Node, brought: &Brought) {
-    let (formation, revision) = (brought.formation, brought.keyspace.revision());
+pub(super) async fn merge(node: &Node, branch: &DivergedState) {
+    let (formation, revision) = (branch.formation, branch.keyspace.revision());
     // The users file of this node takes effect first, so that its users do not conflict.
-    let _late = node.await_users(node.0.consensus.deadline()).await;
+    let _timed_out = node.await_users(node.0.consensus.deadline()).await;
     // A claim would raise the feature level, after which the fleet cannot be rolled back.
-    let has_marker = !brought.is_replaced && node.level() >= Level::V0_3;
-    let marker = if has_marker { Marker::take(node, formation).await } else { None };
+    let has_marker = !branch.is_replaced && node.level() >= Level::V0_3;
+    let marker = if has_marker { Marker::acquire(node, formation).await } else { None };
     let (merged, begun) = if has_marker { Marker::read(node, formation) } else { (0, 0) };
     if revision <= merged {
         return;
     }
-    let scope = Scope { fork: brought.since, merged, barred: begun };
-    let (Difference { mut safe, mut conflicts }, sides) = compare(node, brought, scope).await;
-    let may_carry = match &marker {
+    let scope = Scope { fork: branch.since, merged, barred: begun };
+    let (Difference { mut safe, mut conflicts }, inputs) = compare(node, branch, scope).await;
+    let may_apply = match &marker {
         Some(marker) => marker.raise(0, revision).await,
-        None => !has_marker && !brought.is_replaced,
+        None => !has_marker && !branch.is_replaced,
     };
-    if !may_carry {
+    if !may_apply {
         conflicts.append(&mut safe);
     }
-    let refused = carry(node, &sides, &safe).await;
+    let refused = apply_items(node, &inputs, &safe).await;
     let carried = safe.len().saturating_sub(refused.len());
     conflicts.extend(refused);
-    drop(sides.winner);
-    let what = match formation {
+    drop(inputs.winner);
+    let cause = match formation {
         FormationId::NONE => {
             "the fleet has started without the state that this machine had kept".to_owned()
         }
-        _ if brought.is_replaced => format!("this cluster has replaced cluster {formation}"),
+        _ if branch.is_replaced => format!("this cluster has replaced cluster {formation}"),
         _ => format!("cluster {formation} has yielded to this one"),
     };
-    let mut text = format!("{what}; {carried} of its changes were carried over");
+    let mut text = format!("{cause}; {carried} of its changes were carried over");
     // If this node cannot save the conflicts, another copy must get its turn.
     let marker = marker.filter(|_| conflicts.is_empty());
     if !conflicts.is_empty() {
-        let names: Vec<_> = conflicts.iter().take(NAMED_MAX).map(Item::to_string).collect();
+        let names: Vec<_> =
+            conflicts.iter().take(REPORTED_CONFLICTS_MAX).map(Item::to_string).collect();
         text = format!("{text}, and {} conflict, such as {}", conflicts.len(), names.join(", "));
-        text = format!("{text}. {}", save(node, brought, sides.yielded, conflicts, &text).await);
+        text = format!(
+            "{text}. {}",
+            save_conflicts(node, branch, inputs.yielded, conflicts, &text).await
+        );
         tracing::error!("{text}");
-        node.show_problem(text.clone());
-        node.note_trouble(&format!("healed {formation}"), text);
+        node.report_incident(text.clone());
+        node.record_trouble(&format!("healed {formation}"), text);
     } else if carried > 0 {
         tracing::warn!("{text}");
-        node.note_trouble(&format!("healed {formation}"), text);
+        node.record_trouble(&format!("healed {formation}"), text);
     }
     let marker = match marker {
-        None if has_marker => Marker::take(node, formation).await,
+        None if has_marker => Marker::acquire(node, formation).await,
         marker => marker,
     };
     if let Some(marker) = marker {
@@ -165,18 +173,18 @@ pub(super) async fn merge(node: &Node, brought: &Brought) {
     }
 }
 
-async fn compare(node: &Node, brought: &Brought, scope: Scope) -> (Difference, Sides) {
+async fn compare(node: &Node, branch: &DivergedState, scope: Scope) -> (Difference, MergeInputs) {
     loop {
-        let mut yielded = brought.keyspace.fork();
+        let mut yielded = branch.keyspace.fork();
         let mut winner = node.0.consensus.with_state(Keyspace::fork);
-        let compared = aside(node, move || {
+        let comparison = run_blocking(node, move || {
             yielded.end_all_sessions();
             winner.end_all_sessions();
-            (yielded.difference(&winner, scope), Sides { yielded, winner })
+            (yielded.difference(&winner, scope), MergeInputs { yielded, winner })
         });
-        match compared.await {
-            Some(compared) => return compared,
-            None => sleep(SAVE_AGAIN).await,
+        match comparison.await {
+            Some(comparison) => return comparison,
+            None => sleep(RETRY_DELAY).await,
         }
     }
 }
@@ -198,7 +206,7 @@ impl Batch {
         }
         let mut replies = loop {
             match node.0.consensus.submit(requests.clone()).await {
-                Err(Error::TryAgain | Error::Unknown) => sleep(LOOK).await,
+                Err(Error::TryAgain | Error::Unknown) => sleep(POLL_INTERVAL).await,
                 replies => break replies.unwrap_or_default().into_iter(),
             }
         };
@@ -208,21 +216,24 @@ impl Batch {
 }
 
 /// Writes items into the cluster. Returns those that do not fit, or that it has refused.
-async fn carry(node: &Node, sides: &Sides, items: &BTreeSet<Item>) -> Vec<Item> {
+async fn apply_items(node: &Node, inputs: &MergeInputs, items: &BTreeSet<Item>) -> Vec<Item> {
     let (mut batch, mut refused) = (Batch::default(), Vec::new());
     for item in items {
         // A long run of refused items must not hold up the node.
         tokio::task::coop::consume_budget().await;
-        let (is_key, carry) = (matches!(item, Item::Key(..)), sides.yielded.carry(item));
+        let (is_key, carry) = (matches!(item, Item::Key(..)), inputs.yielded.carry(item));
         let size = carry.as_ref().map_or(0, |(_, size)| *size);
-        if !is_key || batch.items.len() >= BATCH.0 || batch.bytes.saturating_add(size) > BATCH.1 {
+        if !is_key
+            || batch.items.len() >= BATCH_LIMITS.0
+            || batch.bytes.saturating_add(size) > BATCH_LIMITS.1
+        {
             refused.extend(batch.flush(node).await);
         }
         let bytes = batch.bytes.saturating_add(size);
         let fits = node.0.consensus.with_state(|state| {
             (is_key || state.level() >= Level::V0_3)
                 && bytes <= state.space_for_merge()
-                && state.admits(item, &sides.yielded, &sides.winner)
+                && state.admits(item, &inputs.yielded, &inputs.winner)
         });
         match carry.filter(|_| fits) {
             Some((Carry::Request(request), _)) => {
@@ -234,8 +245,8 @@ async fn carry(node: &Node, sides: &Sides, items: &BTreeSet<Item>) -> Vec<Item> 
                 }
             }
             Some((Carry::Claim { name, keep, state }, _)) => {
-                let expected = sides.winner.claims().saved(&name);
-                if carry_claim(node, &name, keep, expected, state).await != Ok(true) {
+                let expected = inputs.winner.claims().saved(&name);
+                if apply_claim(node, &name, keep, expected, state).await != Ok(true) {
                     refused.push(item.clone());
                 }
             }
@@ -247,7 +258,7 @@ async fn carry(node: &Node, sides: &Sides, items: &BTreeSet<Item>) -> Vec<Item> 
 }
 
 /// Replaces the save of a name that has no owner, if it is still `expected`. Returns whether it did.
-async fn carry_claim(
+async fn apply_claim(
     node: &Node,
     name: &[u8],
     keep: Duration,
@@ -266,9 +277,9 @@ async fn carry_claim(
 }
 
 /// Saves the conflicts, and retries until that succeeds. Returns a sentence that says where they are.
-async fn save(
+async fn save_conflicts(
     node: &Node,
-    brought: &Brought,
+    branch: &DivergedState,
     state: Keyspace,
     conflicts: BTreeSet<Item>,
     report: &str,
@@ -276,13 +287,14 @@ async fn save(
     let Some(folder) = &node.0.fleet.folder else {
         return "They are lost, because this node has no folder".to_owned();
     };
-    let name = format!("split-{}-{}-{}", brought.formation, brought.applied, node.0.id);
+    let name = format!("split-{}-{}-{}", branch.formation, branch.applied, node.0.id);
     let (shared, mut logged) = (Arc::new((folder.join(name), state, conflicts)), String::new());
     loop {
         let shared = Arc::clone(&shared);
-        let saved = aside(node, move || merge_files::save(&shared.0, &shared.1, &shared.2)).await;
+        let saved =
+            run_blocking(node, move || merge_files::save(&shared.0, &shared.1, &shared.2)).await;
         let error = match saved.unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into())) {
-            Ok(place) => return place,
+            Ok(location) => return location,
             Err(error) => error,
         };
         let text = format!(
@@ -293,7 +305,7 @@ async fn save(
             tracing::error!("{text}");
             logged.clone_from(&text);
         }
-        node.show_problem(text);
-        sleep(SAVE_AGAIN).await;
+        node.report_incident(text);
+        sleep(RETRY_DELAY).await;
     }
 }

@@ -14,25 +14,26 @@ use crate::keyspace::merge::Item;
 
 /// Writes `<stem>.rdb` and `<stem>.txt` as needed. Returns a text that names them. Blocks.
 pub(super) fn save(stem: &Path, state: &Keyspace, items: &BTreeSet<Item>) -> io::Result<String> {
-    let mut places = Vec::new();
+    let mut locations = Vec::new();
     if items.iter().any(|item| matches!(item, Item::Key(..))) {
         let path = stem.with_added_extension("rdb");
-        let is_meant =
+        let is_conflict =
             |database, key: &[u8]| items.contains(&Item::Key(database, key.to_vec().into()));
-        write(&path, &mut state.snapshot().redis_file_of(&is_meant))?;
+        write_atomically(&path, &mut state.snapshot().redis_file_of(&is_conflict))?;
         let path = path.display();
-        places.push(format!("Its values are in {path}, which `quorate serve --restore` opens"));
+        locations.push(format!("Its values are in {path}, which `quorate serve --restore` opens"));
     }
-    let mut lines = items.iter().filter_map(|item| state.line_of(item)).peekable();
+    let mut lines = items.iter().filter_map(|item| state.cli_line(item)).peekable();
     if lines.peek().is_some() {
         let path = stem.with_added_extension("txt");
-        write(&path, &mut lines.map(|line| (line + "\n").into()))?;
-        places.push(format!("Its claims, functions, users and settings are in {}", path.display()));
+        write_atomically(&path, &mut lines.map(|line| (line + "\n").into()))?;
+        locations
+            .push(format!("Its claims, functions, users and settings are in {}", path.display()));
     }
-    Ok(places.join(". "))
+    Ok(locations.join(". "))
 }
 
-fn write(path: &Path, pieces: &mut dyn Iterator<Item = Bytes>) -> io::Result<()> {
+fn write_atomically(path: &Path, chunks: &mut dyn Iterator<Item = Bytes>) -> io::Result<()> {
     let (mut folder, mut options) = (DirBuilder::new(), OpenOptions::new());
     #[cfg(unix)]
     {
@@ -41,17 +42,17 @@ fn write(path: &Path, pieces: &mut dyn Iterator<Item = Bytes>) -> io::Result<()>
     }
     // A cleaner of temporary files may have removed the folder.
     path.parent().map_or(Ok(()), |parent| folder.recursive(true).create(parent))?;
-    let unfinished = path.with_added_extension("part");
-    let written = options.write(true).create_new(true).open(&unfinished).and_then(|mut file| {
-        for piece in pieces {
-            file.write_all(&piece)?;
+    let temp_path = path.with_added_extension("part");
+    let result = options.write(true).create_new(true).open(&temp_path).and_then(|mut file| {
+        for chunk in chunks {
+            file.write_all(&chunk)?;
         }
         file.sync_data()?;
-        fs::rename(&unfinished, path)
+        fs::rename(&temp_path, path)
     });
-    if written.is_err() {
+    if result.is_err() {
         // The first error is the one to report.
-        let _left = fs::remove_file(&unfinished);
+        let _ignored = fs::remove_file(&temp_path);
     }
-    written
+    result
 }

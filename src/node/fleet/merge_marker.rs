@@ -14,12 +14,12 @@ use crate::keyspace::merge::MARKER_PREFIX;
 use crate::node::{Claim, ClaimError, Node};
 
 /// How long a marker stays. It must outlast every stored copy of its branch.
-const KEEP: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const RETENTION: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// An upper bound for the size of a marker in the state.
 const SIZE_MAX: u64 = 1024;
 /// How long another node may hold the marker before this one goes on without it.
-const WAIT_MAX: Duration = Duration::from_secs(120);
-const RETRY: Duration = Duration::from_millis(200);
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The right to merge a branch, until it is dropped.
 pub(super) struct Marker(Claim);
@@ -35,20 +35,20 @@ fn parse(saved: &[u8]) -> Option<(u64, u64)> {
 
 impl Marker {
     /// Waits for the marker. Returns `None` if the state is full, or if another node keeps it.
-    pub(super) async fn take(node: &Node, formation: FormationId) -> Option<Self> {
-        let until = Instant::now() + WAIT_MAX;
+    pub(super) async fn acquire(node: &Node, formation: FormationId) -> Option<Self> {
+        let deadline = Instant::now() + ACQUIRE_TIMEOUT;
         let fits = || {
             Self::read(node, formation) != (0, 0)
                 || node.consensus().with_state(Keyspace::space_for_merge) >= SIZE_MAX
         };
         while fits() {
-            match node.claim_keeping(&name(formation), KEEP).await {
+            match node.claim_keeping(&name(formation), RETENTION).await {
                 Ok(Some(claim)) => return Some(Self(claim)),
-                Ok(None) if Instant::now() < until => {}
+                Ok(None) if Instant::now() < deadline => {}
                 Err(ClaimError::Unanswered(_)) => {}
                 Ok(None) | Err(_) => break,
             }
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
         }
         None
     }
@@ -66,8 +66,8 @@ impl Marker {
         let text = format!("{:020} {:020}", merged.max(before.0), begun.max(before.1));
         loop {
             match self.0.save(text.clone().into()).await {
-                Err(ClaimError::Unanswered(_)) => sleep(RETRY).await,
-                saved => return saved.is_ok(),
+                Err(ClaimError::Unanswered(_)) => sleep(RETRY_DELAY).await,
+                result => return result.is_ok(),
             }
         }
     }

@@ -4,8 +4,8 @@
 //! Holds their shared state, and the node's interface to its machine. `consensus` decides which
 //! side yields. Invariant: nothing here changes the voters.
 
+mod bootstrap;
 mod facts;
-mod founding;
 mod merge;
 mod merge_files;
 mod merge_marker;
@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-pub(super) use self::facts::{first_facts, is_in_memory};
-pub(super) use self::founding::{BootstrapMode, seek_cluster};
+pub(super) use self::bootstrap::{BootstrapMode, seek_cluster};
+pub(super) use self::facts::{initial_facts, is_in_memory};
 use self::problems::Problems;
 use self::seeds::Contacts;
 use super::{Node, StartError};
@@ -82,18 +82,19 @@ pub(super) async fn admit(node: &Node) {
 
 impl Node {
     /// Begins to merge a stored copy of another history. Returns `false` if it cannot be read.
-    pub(crate) async fn absorb(&self, copy: &Record) -> bool {
+    pub(crate) async fn merge_copy(&self, copy: &Record) -> bool {
         let (view, consensus) = (self.0.membership.view(), self.consensus());
         let history = consensus.history();
         let members = view.values().filter(|it| it.facts.formation == Some(history.formation));
-        let began = members.filter_map(|member| facts::read(&member.facts, facts::BEGAN)).max();
+        let start_index =
+            members.filter_map(|member| facts::read(&member.facts, facts::START_INDEX)).max();
         // Up to release 0.3.0, only the index shows that a cluster continues a copy.
         let is_continued = copy.formation().lineage != history.formation.lineage
             && copy.history.diverged_at(&history).is_none()
-            && copy.position.index <= began.unwrap_or_else(|| consensus.applied());
-        if !is_continued && let Err(error) = consensus.bring(copy).await {
+            && copy.position.index <= start_index.unwrap_or_else(|| consensus.applied_index());
+        if !is_continued && let Err(error) = consensus.queue_merge(copy).await {
             tracing::error!(%error, "cannot merge a state that this machine has kept");
-            self.show_problem(error.to_string());
+            self.report_incident(error.to_string());
             return false;
         }
         true

@@ -14,11 +14,11 @@ use crate::ids::NodeId;
 use crate::time::{Clock, Timestamp};
 
 /// How many a node remembers.
-const KEPT_MAX: usize = 100;
+const LOCAL_EVENTS_MAX: usize = 100;
 /// How many the common history has.
-const TOLD_MAX: usize = 200;
+const MERGED_EVENTS_MAX: usize = 200;
 /// Nodes that see the same thing note it within so many milliseconds of each other.
-const SAME_MS: u64 = 10_000;
+const DEDUP_WINDOW_MS: u64 = 10_000;
 
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,70 +80,78 @@ impl Entry {
 #[derive(Debug)]
 pub struct History {
     clock: Clock,
-    kept: Mutex<VecDeque<Entry>>,
+    entries: Mutex<VecDeque<Entry>>,
     moves: Mutex<VecDeque<Move>>,
-    count: AtomicU64,
+    change_count: AtomicU64,
 }
 
 impl History {
     pub(crate) fn new(clock: Clock) -> Self {
-        Self { clock, kept: Mutex::default(), moves: Mutex::default(), count: AtomicU64::new(0) }
+        Self {
+            clock,
+            entries: Mutex::default(),
+            moves: Mutex::default(),
+            change_count: AtomicU64::new(0),
+        }
     }
 
-    fn keep<T>(&self, kept: &Mutex<VecDeque<T>>, new: T) {
-        let mut kept = kept.lock();
-        if kept.len() >= KEPT_MAX {
-            kept.pop_front();
+    fn push<T>(&self, queue: &Mutex<VecDeque<T>>, item: T) {
+        let mut queue = queue.lock();
+        if queue.len() >= LOCAL_EVENTS_MAX {
+            queue.pop_front();
         }
-        kept.push_back(new);
-        self.count.fetch_add(1, Ordering::Relaxed);
+        queue.push_back(item);
+        self.change_count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Notes something that has just happened.
-    pub(crate) fn note(&self, kind: Kind, about: String, text: String) {
-        self.keep(&self.kept, Entry::new(self.now().as_millis(), kind, about, text));
+    pub(crate) fn record(&self, kind: Kind, about: String, text: String) {
+        self.push(&self.entries, Entry::new(self.now().as_millis(), kind, about, text));
     }
 
     /// Notes that a node has just joined or ended.
-    pub(super) fn note_of(&self, node: NodeId, kind: Kind, about: String, text: String) {
+    pub(super) fn record_for(&self, node: NodeId, kind: Kind, about: String, text: String) {
         let entry = Entry::new(self.now().as_millis(), kind, about, text);
-        self.keep(&self.kept, Entry { node: Some(node.to_string()), ..entry });
+        self.push(&self.entries, Entry { node: Some(node.to_string()), ..entry });
     }
 
-    pub(super) fn note_move(&self, moved: Move) {
-        self.keep(&self.moves, moved);
+    pub(super) fn record_move(&self, moved: Move) {
+        self.push(&self.moves, moved);
     }
 
     /// Lets `revise` correct the latest events about nodes. It gets the id of the node, and tells whether it changed the event.
     pub(super) fn revise(&self, revise: impl Fn(&str, &mut Happening) -> bool) {
         let now = self.now().as_millis();
-        let mut kept = self.kept.lock();
-        let is_recent = |it: &&mut Entry| now.abs_diff(it.happening.at_ms) <= SAME_MS;
-        for Entry { happening, node, .. } in kept.iter_mut().rev().take_while(is_recent) {
+        let mut entries = self.entries.lock();
+        let is_recent = |it: &&mut Entry| now.abs_diff(it.happening.at_ms) <= DEDUP_WINDOW_MS;
+        for Entry { happening, node, .. } in entries.iter_mut().rev().take_while(is_recent) {
             if node.as_ref().is_some_and(|node| revise(node, happening)) {
-                self.count.fetch_add(1, Ordering::Relaxed);
+                self.change_count.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
 
     /// Tells whether something about this was noted, as far as it is remembered.
-    pub(crate) fn has(&self, about: &str) -> bool {
-        self.kept.lock().iter().any(|it| it.happening.about == about)
+    pub(crate) fn contains(&self, about: &str) -> bool {
+        self.entries.lock().iter().any(|it| it.happening.about == about)
     }
 
     /// Tells whether something about this was noted within the last second.
-    pub(crate) fn has_just(&self, about: &str) -> bool {
+    pub(crate) fn contains_recent(&self, about: &str) -> bool {
         let since = self.clock.now().as_millis().saturating_sub(1_000);
-        self.kept.lock().iter().any(|it| it.happening.at_ms >= since && it.happening.about == about)
+        self.entries
+            .lock()
+            .iter()
+            .any(|it| it.happening.at_ms >= since && it.happening.about == about)
     }
 
     /// Grows with each change, so that a reader knows when to read again.
-    pub(super) fn count(&self) -> u64 {
-        self.count.load(Ordering::Relaxed)
+    pub(super) fn change_count(&self) -> u64 {
+        self.change_count.load(Ordering::Relaxed)
     }
 
     pub(super) fn read(&self) -> Vec<Entry> {
-        self.kept.lock().iter().cloned().collect()
+        self.entries.lock().iter().cloned().collect()
     }
 
     pub(super) fn moves(&self) -> Vec<Move> {
@@ -156,13 +164,14 @@ impl History {
 }
 
 /// Makes one history of those of several nodes, the latest first. An event that several saw keeps the text of the one that knew most.
-pub(super) fn merged(mut all: Vec<Entry>) -> Vec<Entry> {
+pub(super) fn merge(mut all: Vec<Entry>) -> Vec<Entry> {
     all.sort_by(|Entry { happening: a, .. }, Entry { happening: b, .. }| {
         (&a.about, a.at_ms).cmp(&(&b.about, b.at_ms))
     });
     all.dedup_by(|Entry { happening: next, node, .. }, first| {
         let kept = &mut first.happening;
-        let is_same = next.about == kept.about && next.at_ms.saturating_sub(kept.at_ms) <= SAME_MS;
+        let is_same =
+            next.about == kept.about && next.at_ms.saturating_sub(kept.at_ms) <= DEDUP_WINDOW_MS;
         if is_same && next.kind < kept.kind {
             (kept.kind, kept.text) = (next.kind, std::mem::take(&mut next.text));
         }
@@ -174,7 +183,7 @@ pub(super) fn merged(mut all: Vec<Entry>) -> Vec<Entry> {
     all.sort_by(|Entry { happening: a, .. }, Entry { happening: b, .. }| {
         (b.at_ms, &b.about).cmp(&(a.at_ms, &a.about))
     });
-    all.truncate(TOLD_MAX);
+    all.truncate(MERGED_EVENTS_MAX);
     all
 }
 
@@ -182,33 +191,33 @@ pub(super) fn merged(mut all: Vec<Entry>) -> Vec<Entry> {
 mod tests {
     use super::*;
 
-    fn seen(at_ms: u64, kind: Kind, about: &str) -> Entry {
+    fn event(at_ms: u64, kind: Kind, about: &str) -> Entry {
         Entry::new(at_ms, kind, about.to_owned(), format!("{kind:?}"))
     }
 
     #[test]
-    fn what_several_nodes_saw_stands_once_in_the_words_of_the_one_that_knew_most() {
+    fn duplicate_events_merge_into_the_most_specific() {
         let all = vec![
-            Entry { node: Some("n".to_owned()), ..seen(5_100, Kind::Gone, "s7") },
-            seen(5_000, Kind::Gone, "s7"),
-            seen(5_050, Kind::Died, "s7"),
-            seen(6_000, Kind::Leader, "a"),
-            seen(60_000, Kind::Leader, "a"),
+            Entry { node: Some("n".to_owned()), ..event(5_100, Kind::Gone, "s7") },
+            event(5_000, Kind::Gone, "s7"),
+            event(5_050, Kind::Died, "s7"),
+            event(6_000, Kind::Leader, "a"),
+            event(60_000, Kind::Leader, "a"),
         ];
-        let merged = merged(all);
-        let told: Vec<_> =
+        let merged = merge(all);
+        let actual: Vec<_> =
             merged.iter().map(|it| (it.happening.at_ms, it.happening.text.as_str())).collect();
-        assert_eq!(told, [(60_000, "Leader"), (6_000, "Leader"), (5_000, "Died")]);
+        assert_eq!(actual, [(60_000, "Leader"), (6_000, "Leader"), (5_000, "Died")]);
         assert_eq!(merged[2].node.as_deref(), Some("n"), "release 0.2.0 does not name the node");
     }
 
     #[test]
-    fn the_oldest_go_first() {
+    fn the_oldest_events_are_dropped_first() {
         let history = History::new(Clock::new(|| Timestamp::from_millis(9)));
         for number in 0..250 {
-            history.note(Kind::Joined, number.to_string(), String::new());
+            history.record(Kind::Joined, number.to_string(), String::new());
         }
-        assert_eq!((history.read().len(), history.count()), (KEPT_MAX, 250));
-        assert!(history.has("249") && !history.has("149"));
+        assert_eq!((history.read().len(), history.change_count()), (LOCAL_EVENTS_MAX, 250));
+        assert!(history.contains("249") && !history.contains("149"));
     }
 }

@@ -14,9 +14,9 @@ use super::history::{Entry, Kind};
 pub(in crate::node) const ROOM_PREFIX: &str = "room:";
 
 /// Moves from one process that follow each other within so many milliseconds make one line.
-const TOGETHER_MS: u64 = 10_000;
+const SERIES_GAP_MS: u64 = 10_000;
 /// How many new owners a line names.
-const NAMED_MAX: usize = 2;
+const LISTED_OWNERS_MAX: usize = 2;
 
 /// Claims that one node took over from another at about the same time: all rooms, or none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,18 +39,18 @@ impl Move {
 }
 
 /// Makes one event of each series of moves from one process.
-pub(super) fn summed(mut moves: Vec<Move>) -> Vec<Entry> {
+pub(super) fn summarize(mut moves: Vec<Move>) -> Vec<Entry> {
     moves.sort_by(|a, b| (a.source(), a.at_ms).cmp(&(b.source(), b.at_ms)));
-    let series =
-        moves.chunk_by(|a, b| a.source() == b.source() && b.at_ms.abs_diff(a.at_ms) <= TOGETHER_MS);
-    series.filter_map(line).collect()
+    let series = moves
+        .chunk_by(|a, b| a.source() == b.source() && b.at_ms.abs_diff(a.at_ms) <= SERIES_GAP_MS);
+    series.filter_map(series_entry).collect()
 }
 
-fn line(series: &[Move]) -> Option<Entry> {
+fn series_entry(series: &[Move]) -> Option<Entry> {
     let Move { at_ms, node, from, first, .. } = series.last()?;
     let count = series.iter().fold(0u64, |sum, it| sum.saturating_add(it.count));
     let room = first.strip_prefix(ROOM_PREFIX);
-    let what = match (room, count) {
+    let subject = match (room, count) {
         (Some(id), 1) => format!("room {id}"),
         (Some(_), _) => format!("{count} rooms"),
         (None, 1) => format!("claim {first}"),
@@ -58,10 +58,10 @@ fn line(series: &[Move]) -> Option<Entry> {
     };
     let owners = Vec::from_iter(series.iter().map(|it| it.to.as_str()).collect::<BTreeSet<_>>());
     let to = match owners.len() {
-        ..=NAMED_MAX => owners.join(" and "),
+        ..=LISTED_OWNERS_MAX => owners.join(" and "),
         many => format!("{many} processes"),
     };
-    let text = format!("{what} moved from {from} to {to}");
+    let text = format!("{subject} moved from {from} to {to}");
     let entry = Entry::new(*at_ms, Kind::Moved, format!("moved {node} {at_ms} {first}"), text);
     Some(Entry { node: Some(node.clone()), rooms: room.map(|_| count), ..entry })
 }
@@ -76,7 +76,7 @@ mod tests {
             let (node, from) = (from.to_owned(), from.to_owned());
             Move { at_ms, node, from, to: to.to_owned(), first: first.to_owned(), count }
         };
-        let lines = summed(vec![
+        let lines = summarize(vec![
             moved(1_000, "a", "b", "room:1", 2),
             moved(1_200, "a", "b", "cron", 1),
             moved(6_000, "a", "b", "room:5", 2),

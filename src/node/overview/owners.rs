@@ -13,13 +13,13 @@ use crate::node::Node;
 
 /// Who has bound a field or member.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Holder {
+pub(crate) struct ElementOwner {
     pub(crate) node: NodeId,
     /// Whether it is a Redis client of that node, and not the node's own process.
     pub(crate) is_client: bool,
 }
 
-fn name(sessions: &SessionPeers, owner: Owner) -> String {
+fn owner_name(sessions: &SessionPeers, owner: Owner) -> String {
     let session = owner.session;
     let peer = sessions.get(&session);
     let name = peer.map_or_else(|| session.to_string(), |peer| peer.placement.name.clone());
@@ -36,7 +36,7 @@ impl Node {
         let mut counts = BTreeMap::new();
         for (_, owners) in self.0.consensus.owners(database, key) {
             for owner in owners {
-                let count: &mut usize = counts.entry(name(&sessions, owner)).or_default();
+                let count: &mut usize = counts.entry(owner_name(&sessions, owner)).or_default();
                 *count = count.saturating_add(1);
             }
         }
@@ -49,19 +49,20 @@ impl Node {
     pub fn owners_of_elements(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, String> {
         let sessions = self.0.consensus.sessions().borrow().clone();
         let owners = self.0.consensus.owners(database, key).into_iter();
-        let named = owners
-            .filter_map(|(element, owners)| Some((element?, name(&sessions, *owners.first()?))));
+        let named = owners.filter_map(|(element, owners)| {
+            Some((element?, owner_name(&sessions, *owners.first()?)))
+        });
         named.collect()
     }
 
     /// As [`Node::owners_of_elements`], with ids: two processes may have one name.
-    pub(crate) fn holders(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, Holder> {
+    pub(crate) fn element_owners(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, ElementOwner> {
         let sessions = self.0.consensus.sessions().borrow().clone();
-        let held = |(element, owners): (Option<Bytes>, Vec<Owner>)| {
+        let resolve = |(element, owners): (Option<Bytes>, Vec<Owner>)| {
             let owner = owners.first()?;
             let node = sessions.get(&owner.session)?.node;
-            Some((element?, Holder { node, is_client: owner.client != 0 }))
+            Some((element?, ElementOwner { node, is_client: owner.client != 0 }))
         };
-        self.0.consensus.owners(database, key).into_iter().filter_map(held).collect()
+        self.0.consensus.owners(database, key).into_iter().filter_map(resolve).collect()
     }
 }

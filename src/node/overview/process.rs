@@ -11,9 +11,9 @@ use crate::ids::NodeId;
 use crate::membership::{Member, State};
 use crate::node::Node;
 
-const PID: &str = "pid";
+const PID_FACT: &str = "pid";
 /// What PM2 or Kubernetes calls the process.
-const TITLE: &str = "process";
+const TITLE_FACT: &str = "process";
 const TITLE_MAX: usize = 63;
 
 /// The process of a node.
@@ -21,13 +21,13 @@ const TITLE_MAX: usize = 63;
 pub(crate) struct Process {
     pub(crate) name: String,
     pub(crate) pid: Option<u32>,
-    pub(crate) life: Life,
+    pub(crate) life: ProcessState,
 }
 
 /// Where a process is in its life, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Life {
+pub(crate) enum ProcessState {
     Starting,
     Running,
     Leaving,
@@ -41,7 +41,7 @@ pub(crate) enum Life {
 /// The facts about this process.
 pub(in crate::node) fn process_facts() -> impl Iterator<Item = (String, String)> {
     let title = title(|name| std::env::var(name).ok());
-    let facts = [(PID, Some(std::process::id().to_string())), (TITLE, title)];
+    let facts = [(PID_FACT, Some(std::process::id().to_string())), (TITLE_FACT, title)];
     facts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?)))
 }
 
@@ -54,17 +54,17 @@ fn title(variable: impl Fn(&str) -> Option<String>) -> Option<String> {
 }
 
 fn pid(member: &Member) -> Option<u32> {
-    member.facts.others.get(PID)?.parse().ok()
+    member.facts.others.get(PID_FACT)?.parse().ok()
 }
 
 /// The configured name. Without one: the name in PM2, the pod or the host, with the pid.
-pub(super) fn name(member: &Member) -> String {
+pub(super) fn display_name(member: &Member) -> String {
     let (facts, id) = (&member.facts, member.id.to_string());
     if !facts.name.is_empty() && facts.name != id {
         return facts.name.clone();
     }
     let Some(pid) = pid(member) else { return id };
-    let title = facts.others.get(TITLE).unwrap_or(&facts.host);
+    let title = facts.others.get(TITLE_FACT).unwrap_or(&facts.host);
     format!("{} (pid {pid})", if title.is_empty() { "process" } else { title })
 }
 
@@ -75,14 +75,14 @@ impl Node {
         let process = |member: &Member| {
             let is_dead = dead.contains(&member.id);
             let life = match member.facts.state {
-                State::Leaving if is_dead || !member.alive => Life::Left,
-                State::Leaving => Life::Leaving,
-                _ if is_dead => Life::Died,
-                _ if !member.alive => Life::Silent,
-                State::Ready => Life::Running,
-                State::Forming { .. } | State::Joining => Life::Starting,
+                State::Leaving if is_dead || !member.alive => ProcessState::Left,
+                State::Leaving => ProcessState::Leaving,
+                _ if is_dead => ProcessState::Died,
+                _ if !member.alive => ProcessState::Silent,
+                State::Ready => ProcessState::Running,
+                State::Forming { .. } | State::Joining => ProcessState::Starting,
             };
-            (member.id, Process { name: name(member), pid: pid(member), life })
+            (member.id, Process { name: display_name(member), pid: pid(member), life })
         };
         self.0.membership.view().values().map(process).collect()
     }
@@ -96,22 +96,22 @@ mod tests {
     #[test]
     fn a_process_is_named_by_its_setting_else_by_pm2_its_pod_or_its_host() {
         let id = NodeId::from_random(7);
-        let named = |configured: &str, pid: Option<&str>, variables: &[(&str, &str)]| {
+        let name_of = |configured: &str, pid: Option<&str>, variables: &[(&str, &str)]| {
             let mut facts = Facts::new(configured, ([10, 0, 0, 1], 7000).into(), State::Ready);
             facts.host = "rack-3".to_owned();
             let variables = BTreeMap::from_iter(variables.iter().copied());
             let title = title(|name| variables.get(name).map(ToString::to_string));
-            facts.others.extend(title.map(|title| (TITLE.to_owned(), title)));
-            facts.others.extend(pid.map(|pid| (PID.to_owned(), pid.to_owned())));
-            name(&Member { id, facts, alive: true })
+            facts.others.extend(title.map(|title| (TITLE_FACT.to_owned(), title)));
+            facts.others.extend(pid.map(|pid| (PID_FACT.to_owned(), pid.to_owned())));
+            display_name(&Member { id, facts, alive: true })
         };
         let unnamed = id.to_string();
         let pod = [("KUBERNETES_SERVICE_HOST", "10.96.0.1"), ("HOSTNAME", "game-x7k2p")];
         let pm2 = [("name", "game\n"), ("pm_id", "2"), pod[0], pod[1]];
-        assert_eq!(named("lobby", Some("41"), &pm2), "lobby");
-        assert_eq!(named(&unnamed, Some("41"), &pm2), "game-2 (pid 41)");
-        assert_eq!(named(&unnamed, Some("1"), &pod), "game-x7k2p (pid 1)");
-        assert_eq!(named(&unnamed, Some("41"), &[pm2[0], pod[1]]), "rack-3 (pid 41)");
-        assert_eq!(named(&unnamed, None, &[]), unnamed, "a node of release 0.2.0");
+        assert_eq!(name_of("lobby", Some("41"), &pm2), "lobby");
+        assert_eq!(name_of(&unnamed, Some("41"), &pm2), "game-2 (pid 41)");
+        assert_eq!(name_of(&unnamed, Some("1"), &pod), "game-x7k2p (pid 1)");
+        assert_eq!(name_of(&unnamed, Some("41"), &[pm2[0], pod[1]]), "rack-3 (pid 41)");
+        assert_eq!(name_of(&unnamed, None, &[]), unnamed, "a node of release 0.2.0");
     }
 }

@@ -13,10 +13,10 @@ use crate::node::status::{
 use crate::node::{Node, system};
 
 /// How many links in trouble, and how many slow subscribers, are told of.
-const LINKS_MAX: usize = 10;
-const SLOW_MAX: usize = 5;
+const UNHEALTHY_LINKS_MAX: usize = 10;
+const SLOW_SUBSCRIBERS_MAX: usize = 5;
 /// How much of the name of a channel is told.
-const NAME_MAX: usize = 100;
+const CHANNEL_CHARS_MAX: usize = 100;
 
 /// How one node fares.
 #[derive(Debug, Serialize)]
@@ -42,7 +42,7 @@ pub(super) struct Report {
     requests: RequestsStatus,
     messages: MessagesStatus,
     subscribers: SubscribersStatus,
-    slow: Vec<Slow>,
+    slow: Vec<SlowSubscriber>,
     links: Vec<Link>,
     manager: Option<ManagerStatus>,
     problems: Vec<String>,
@@ -52,7 +52,7 @@ pub(super) struct Report {
 
 /// A subscriber that does not keep up, or did not.
 #[derive(Debug, Serialize)]
-struct Slow {
+struct SlowSubscriber {
     channel: String,
     subscriptions: usize,
     queued: u64,
@@ -70,10 +70,10 @@ struct Link {
 }
 
 impl Link {
-    fn in_trouble(peer_stream: &PeerStreamStatus) -> Option<Self> {
+    fn if_unhealthy(peer_stream: &PeerStreamStatus) -> Option<Self> {
         let PeerStreamStatus { up, queued_bytes, dropped, missed, .. } = *peer_stream;
-        let is_well = up && dropped == 0 && missed == 0;
-        (!is_well).then(|| Self {
+        let is_healthy = up && dropped == 0 && missed == 0;
+        (!is_healthy).then(|| Self {
             peer: peer_stream.peer.to_string(),
             up,
             queued_bytes,
@@ -84,17 +84,21 @@ impl Link {
 }
 
 impl Node {
-    pub(super) fn own_report(&self) -> Report {
+    pub(super) fn local_report(&self) -> Report {
         let status = self.status();
         let memory = system::Memory::read();
         let processor = system::processor_time().map(|[system, user]| system + user);
         let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(0);
-        let slow = self.pubsub().slowest(SLOW_MAX).into_iter().map(|slow| Slow {
-            channel: String::from_utf8_lossy(&slow.name).chars().take(NAME_MAX).collect(),
-            subscriptions: slow.subscriptions,
-            queued: slow.queue.queued,
-            lost: slow.queue.counters.lost_slow,
-        });
+        let slow =
+            self.pubsub().slowest(SLOW_SUBSCRIBERS_MAX).into_iter().map(|slow| SlowSubscriber {
+                channel: String::from_utf8_lossy(&slow.name)
+                    .chars()
+                    .take(CHANNEL_CHARS_MAX)
+                    .collect(),
+                subscriptions: slow.subscriptions,
+                queued: slow.queue.queued,
+                lost: slow.queue.counters.lost_slow,
+            });
         Report {
             name: status.node.name,
             version: env!("CARGO_PKG_VERSION"),
@@ -113,19 +117,24 @@ impl Node {
             messages: status.messages,
             subscribers: status.subscribers,
             slow: slow.collect(),
-            links: status.lanes.iter().filter_map(Link::in_trouble).take(LINKS_MAX).collect(),
+            links: status
+                .lanes
+                .iter()
+                .filter_map(Link::if_unhealthy)
+                .take(UNHEALTHY_LINKS_MAX)
+                .collect(),
             manager: status.manager,
             problems: status.problems,
-            happenings: self.0.history.count() + self.0.consensus.decisions().len() as u64,
+            happenings: self.0.history.change_count() + self.0.consensus.decisions().len() as u64,
         }
     }
 
     /// What this node has seen, and what it has decided while it led.
-    pub(super) fn own_history(&self) -> Vec<Entry> {
-        let decided = self.0.consensus.decisions().into_iter().map(|decision| {
+    pub(super) fn local_history(&self) -> Vec<Entry> {
+        let decisions = self.0.consensus.decisions().into_iter().map(|decision| {
             let at_ms = decision.at.as_millis();
             Entry::new(at_ms, Kind::Votes, format!("votes {at_ms}"), decision.text)
         });
-        self.0.history.read().into_iter().chain(decided).collect()
+        self.0.history.read().into_iter().chain(decisions).collect()
     }
 }

@@ -4,20 +4,20 @@ use bytes::Bytes;
 use bytesize::ByteSize;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::bound::three_by_rank;
-use super::{PATIENCE, address, ask, command, config, start};
+use super::bound::three_leader_last;
+use super::{TEST_TIMEOUT, address, command, config, exec, start};
 use crate::command::entry::Binding;
 use crate::command::{Operation, Reply, Request};
-use crate::consensus::{Invalid, Tracker};
+use crate::consensus::{Invalidations, Tracker};
 use crate::node::Node;
 use crate::node::config::EvictionPolicy;
 use crate::transport::MemoryNetwork;
 
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds().await {
+async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while !condition().await {
         assert!(Instant::now() < deadline, "{what}");
-        sleep(PATIENCE / 1000).await;
+        sleep(TEST_TIMEOUT / 1000).await;
     }
 }
 
@@ -32,32 +32,32 @@ async fn fill(node: &Node, prefix: &str, count: usize) {
     assert!(node.execute(requests.collect()).await.iter().all(|it| *it == Ok(Reply::Ok)));
 }
 
-async fn told(tracker: &Tracker) -> Invalid {
-    timeout(PATIENCE, tracker.inbox.filled()).await.expect("an invalidation in time");
+async fn next_invalidation(tracker: &Tracker) -> Invalidations {
+    timeout(TEST_TIMEOUT, tracker.inbox.filled()).await.expect("an invalidation in time");
     tracker.inbox.take().unwrap()
 }
 
 async fn cache_key(node: &Node, tracker: &Tracker) {
     tracker.track(&["k".into()]);
-    assert!(matches!(ask(node, "GET k").await, Reply::Bulk(_)));
+    assert!(matches!(exec(node, "GET k").await, Reply::Bulk(_)));
 }
 
 async fn expect_key(tracker: &Tracker) {
-    assert_eq!(Vec::from_iter(told(tracker).await.keys), [Bytes::from("k")]);
+    assert_eq!(Vec::from_iter(next_invalidation(tracker).await.keys), [Bytes::from("k")]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_that_are_read_at_another_node_stay_also_under_the_next_leader() {
+async fn keys_read_on_a_follower_survive_eviction_across_a_leader_change() {
     for policy in ["allkeys-lru", "allkeys-lfu"] {
         let network = MemoryNetwork::new(1);
-        let ([reader, writer, leader], numbers) = three_by_rank(&network).await;
-        ask(&writer, &format!("QUORATE.SET state_max 256KiB eviction_policy {policy}")).await;
+        let ([reader, writer, leader], numbers) = three_leader_last(&network).await;
+        exec(&writer, &format!("QUORATE.SET state_max 256KiB eviction_policy {policy}")).await;
         let _claim = leader.claim(b"room").await.unwrap().unwrap();
         fill(&writer, "hot", 10).await;
         let hot = "EXISTS hot0 hot1 hot2 hot3 hot4 hot5 hot6 hot7 hot8 hot9";
         for round in 0..12 {
-            assert_eq!(ask(&reader, hot).await, Reply::Integer(10), "{policy}, round {round}");
-            sleep(PATIENCE / 50).await;
+            assert_eq!(exec(&reader, hot).await, Reply::Integer(10), "{policy}, round {round}");
+            sleep(TEST_TIMEOUT / 50).await;
             if round == 8 {
                 assert!(reader.owner(b"room").await.unwrap().is_some());
                 network.isolate(address(numbers[2]));
@@ -69,7 +69,7 @@ async fn keys_that_are_read_at_another_node_stay_also_under_the_next_leader() {
         assert!(writer.status().evicted_keys > 700);
         assert!(writer.usage().used > 240 * 1024, "no more is evicted than is needed");
 
-        ask(&writer, "QUORATE.SET state_max 64KiB").await;
+        exec(&writer, "QUORATE.SET state_max 64KiB").await;
         until("the lower limit", async || reader.usage().used <= 64 * 1024).await;
         assert!(reader.usage().used > 60 * 1024);
     }
@@ -87,62 +87,62 @@ async fn the_configuration_sets_the_policy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cached_key_is_invalidated_whatever_ends_it() {
+async fn every_kind_of_change_invalidates_a_cached_key() {
     let network = MemoryNetwork::new(1);
-    let ([reader, writer, leader], numbers) = three_by_rank(&network).await;
+    let ([reader, writer, leader], numbers) = three_leader_last(&network).await;
     let tracker = reader.track();
-    ask(&writer, "SET k 1").await;
+    exec(&writer, "SET k 1").await;
     cache_key(&reader, &tracker).await;
     tracker.inbox.take();
-    for (before, end) in [("SET k 1", "APPEND k 2"), ("SET k 1 PX 3000", "DEL other")] {
-        ask(&reader, before).await;
+    for (setup, trigger) in [("SET k 1", "APPEND k 2"), ("SET k 1 PX 3000", "DEL other")] {
+        exec(&reader, setup).await;
         tracker.inbox.take();
         cache_key(&reader, &tracker).await;
-        ask(&writer, end).await;
+        exec(&writer, trigger).await;
         expect_key(&tracker).await;
     }
-    ask(&reader, "SET k 1").await;
+    exec(&reader, "SET k 1").await;
     cache_key(&reader, &tracker).await;
-    ask(&writer, "QUORATE.SET state_max 64KiB eviction_policy allkeys-lru").await;
+    exec(&writer, "QUORATE.SET state_max 64KiB eviction_policy allkeys-lru").await;
     for round in 0..4 {
-        sleep(PATIENCE / 50).await;
+        sleep(TEST_TIMEOUT / 50).await;
         fill(&writer, &format!("cold{round}:"), 40).await;
     }
     expect_key(&tracker).await;
-    ask(&writer, "FLUSHALL").await;
-    assert!(told(&tracker).await.is_all);
+    exec(&writer, "FLUSHALL").await;
+    assert!(next_invalidation(&tracker).await.is_all);
 
     // The leader ends, and its bound key with it.
     let bound = Operation { database: 0, binding: Binding::Node, command: command("SET k 1") };
     assert_eq!(leader.execute(vec![Request::One(bound)]).await, [Ok(Reply::Ok)]);
-    assert_eq!(ask(&reader, "EXISTS k").await, Reply::Integer(1));
+    assert_eq!(exec(&reader, "EXISTS k").await, Reply::Integer(1));
     cache_key(&reader, &tracker).await;
     network.isolate(address(numbers[2]));
-    let invalid = told(&tracker).await;
+    let invalid = next_invalidation(&tracker).await;
     assert!(invalid.is_all || invalid.keys.contains(&b"k"[..]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_misses_writes_has_everything_dropped() {
+async fn an_isolated_node_invalidates_all_cached_keys() {
     // A follower, and a leader that does not know of its successor.
     for rank in [0, 2] {
         let network = MemoryNetwork::new(1);
-        let (nodes, numbers) = three_by_rank(&network).await;
+        let (nodes, numbers) = three_leader_last(&network).await;
         let tracker = nodes[rank].track();
-        ask(&nodes[rank], "SET k 1").await;
+        exec(&nodes[rank], "SET k 1").await;
         cache_key(&nodes[rank], &tracker).await;
-        sleep(PATIENCE / 10).await;
+        sleep(TEST_TIMEOUT / 10).await;
         assert_eq!(tracker.inbox.take(), None, "a healthy node invalidates nothing");
         network.isolate(address(numbers[rank]));
         // The paused clock makes this time exact.
-        let most = std::time::Duration::from_millis(1510);
-        timeout(most, tracker.inbox.cut_off()).await.expect("the time that the manual states");
-        assert!(told(&tracker).await.is_all);
+        let limit = std::time::Duration::from_millis(1510);
+        timeout(limit, tracker.inbox.cut_off()).await.expect("the time that the manual states");
+        assert!(next_invalidation(&tracker).await.is_all);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_installed_snapshot_has_everything_dropped() {
+async fn installing_a_snapshot_invalidates_all_cached_keys() {
     let (network, mut nodes) = (MemoryNetwork::new(1), Vec::new());
     for number in 1..=3 {
         let mut config = config(number, &[1, 2, 3], 3);
@@ -157,23 +157,23 @@ async fn an_installed_snapshot_has_everything_dropped() {
     until("a leader", async || nodes[1].command(command("SET k 2")).await.is_ok()).await;
     for _ in 0..10 {
         fill(&nodes[1], "filler", 50).await;
-        sleep(PATIENCE / 200).await;
+        sleep(TEST_TIMEOUT / 200).await;
     }
     assert_eq!(tracker.inbox.take(), None);
     network.heal();
-    assert!(told(&tracker).await.is_all);
+    assert!(next_invalidation(&tracker).await.is_all);
 }
 
 #[tokio::test(start_paused = true)]
-async fn tracking_goes_on_in_the_cluster_that_a_survivor_continues() {
+async fn tracking_continues_after_a_recovery() {
     let network = MemoryNetwork::new(1);
-    let ([survivor, ..], numbers) = &three_by_rank(&network).await;
+    let ([survivor, ..], numbers) = &three_leader_last(&network).await;
     let (tracker, _) = survivor.consensus().trackers().open();
-    ask(survivor, "SET k 1").await;
+    exec(survivor, "SET k 1").await;
     cache_key(survivor, &tracker).await;
     network.isolate(address(numbers[0]));
     until("a recovery", async || survivor.recover().await.is_ok()).await;
     until("a write", async || survivor.command(command("SET k 2")).await.is_ok()).await;
-    let invalid = told(&tracker).await;
+    let invalid = next_invalidation(&tracker).await;
     assert!(invalid.is_all || invalid.keys.contains(&b"k"[..]));
 }

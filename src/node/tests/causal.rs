@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::{PATIENCE, hget, hset, run, three};
+use super::{TEST_TIMEOUT, hget, hset, run, three_nodes};
 use crate::command::{Operation, Reply, Request};
 use crate::node::*;
 use crate::pubsub::{Kind, Subscriber};
@@ -30,8 +30,8 @@ async fn listen(node: &Node, is_causal: bool) -> Subscriber {
 }
 
 /// Receives a message, and tells whether the state of its node has the field that it names.
-async fn is_seen(node: &Node, subscriber: &Subscriber) -> bool {
-    let delivery = timeout(PATIENCE, subscriber.receive()).await.expect("a message in time");
+async fn is_write_visible(node: &Node, subscriber: &Subscriber) -> bool {
+    let delivery = timeout(TEST_TIMEOUT, subscriber.receive()).await.expect("a message in time");
     let message = delivery.unwrap().message().expect("nothing is missing");
     assert!(!message.is_ahead);
     let field = String::from_utf8(message.payload.to_vec()).unwrap();
@@ -41,9 +41,9 @@ async fn is_seen(node: &Node, subscriber: &Subscriber) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_written_before_a_publish_is_seen_by_a_causal_subscriber() {
+async fn a_causal_subscriber_sees_writes_made_before_the_publish() {
     let network = MemoryNetwork::new(3);
-    let nodes = three(&network).await;
+    let nodes = three_nodes(&network).await;
     let (leader, writer, reader) = by_role(&nodes);
     let delay = std::time::Duration::from_millis(20);
     network.set_link(leader.address(), reader.address(), Link { delay, ..Link::default() });
@@ -53,8 +53,8 @@ async fn what_was_written_before_a_publish_is_seen_by_a_causal_subscriber() {
         let field = format!("f{round}");
         assert_eq!(run(writer, hset(&field)).await, Ok(Reply::Integer(1)));
         drop(writer.publish(Kind::Channel, b"c", Bytes::from(field)).unwrap());
-        seen_by_other += u32::from(is_seen(reader, &other).await);
-        seen += u32::from(is_seen(reader, &causal).await);
+        seen_by_other += u32::from(is_write_visible(reader, &other).await);
+        seen += u32::from(is_write_visible(reader, &causal).await);
     }
     assert_eq!(seen, ROUNDS);
     assert!(
@@ -67,13 +67,13 @@ async fn what_was_written_before_a_publish_is_seen_by_a_causal_subscriber() {
 async fn a_causal_subscriber_of_the_writing_node_waits_for_nothing() {
     let network = MemoryNetwork::new(1);
     let node = tests::node(&network, 1, &[], 1).await;
-    timeout(PATIENCE, node.ready()).await.unwrap();
+    timeout(TEST_TIMEOUT, node.ready()).await.unwrap();
     let subscriber = listen(&node, true).await;
     for round in 0..100 {
         let field = format!("f{round}");
         assert_eq!(run(&node, hset(&field)).await, Ok(Reply::Integer(1)));
         drop(node.publish(Kind::Channel, b"c", Bytes::from(field)).unwrap());
-        assert!(is_seen(&node, &subscriber).await);
+        assert!(is_write_visible(&node, &subscriber).await);
     }
     let progress = node.consensus().progress();
     assert!(progress.written() > 100 && progress.written() <= progress.applied());
@@ -86,10 +86,10 @@ async fn a_causal_subscriber_of_the_writing_node_waits_for_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_causal_subscriber_of_an_observer_sees_what_was_written() {
     let network = MemoryNetwork::new(5);
-    let nodes = three(&network).await;
+    let nodes = three_nodes(&network).await;
     let (leader, writer, _) = by_role(&nodes);
     let observer = tests::node(&network, 4, &[1, 2, 3], 3).await;
-    timeout(PATIENCE, observer.ready()).await.unwrap();
+    timeout(TEST_TIMEOUT, observer.ready()).await.unwrap();
     assert_eq!(observer.status().raft.role, status::Role::Observer);
     let subscriber = listen(&observer, true).await;
     for round in 0..200 {
@@ -97,6 +97,6 @@ async fn a_causal_subscriber_of_an_observer_sees_what_was_written() {
         let writer = if round % 2 == 0 { writer } else { leader };
         assert_eq!(run(writer, hset(&field)).await, Ok(Reply::Integer(1)));
         drop(writer.publish(Kind::Channel, b"c", Bytes::from(field)).unwrap());
-        assert!(is_seen(&observer, &subscriber).await, "round {round}");
+        assert!(is_write_visible(&observer, &subscriber).await, "round {round}");
     }
 }

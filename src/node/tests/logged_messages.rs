@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::{PATIENCE, ask, run, three};
+use super::{TEST_TIMEOUT, exec, run, three_nodes};
 use crate::command::{Command, Reply};
 use crate::node::Node;
 use crate::pubsub::{Kind, Subscriber};
@@ -32,27 +32,27 @@ pub(super) async fn listen(node: &Node) -> Subscriber {
 }
 
 async fn next(subscriber: &Subscriber) -> Bytes {
-    let delivery = timeout(PATIENCE, subscriber.receive()).await.expect("a message in time");
+    let delivery = timeout(TEST_TIMEOUT, subscriber.receive()).await.expect("a message in time");
     delivery.unwrap().message().expect("nothing is missing").payload
 }
 
-fn slow() -> Link {
+fn slow_link() -> Link {
     Link { delay: Duration::from_millis(20), ..Link::default() }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_message_of_scripts_tells_the_state_on_every_node() {
+async fn script_messages_arrive_in_write_order_on_every_node() {
     let network = MemoryNetwork::new(1);
-    let nodes = three(&network).await;
+    let nodes = three_nodes(&network).await;
     let (leader, one, other) = by_role(&nodes);
-    network.set_link(one.address(), other.address(), slow());
-    network.set_link(other.address(), one.address(), slow());
+    network.set_link(one.address(), other.address(), slow_link());
+    network.set_link(other.address(), one.address(), slow_link());
     let subscribers = [listen(leader).await, listen(one).await, listen(other).await];
     for _ in 0..20 {
         let replies =
             tokio::join!(run(one, set_and_publish("a")), run(other, set_and_publish("b")));
         assert_eq!(replies, (Ok(Reply::Integer(0)), Ok(Reply::Integer(0))));
-        let state = ask(leader, "GET k").await;
+        let state = exec(leader, "GET k").await;
         for subscriber in &subscribers {
             let (first, last) = (next(subscriber).await, next(subscriber).await);
             assert_ne!(first, last);
@@ -64,9 +64,9 @@ async fn the_last_message_of_scripts_tells_the_state_on_every_node() {
 #[tokio::test(start_paused = true)]
 async fn a_direct_message_does_not_overtake_that_of_a_script() {
     let network = MemoryNetwork::new(2);
-    let nodes = three(&network).await;
+    let nodes = three_nodes(&network).await;
     let (leader, writer, reader) = by_role(&nodes);
-    network.set_link(leader.address(), reader.address(), slow());
+    network.set_link(leader.address(), reader.address(), slow_link());
     let subscribers = [listen(writer).await, listen(reader).await];
     for _ in 0..20 {
         run(writer, set_and_publish("first")).await.unwrap();
@@ -78,13 +78,13 @@ async fn a_direct_message_does_not_overtake_that_of_a_script() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_message_of_a_script_does_not_need_its_caller() {
+async fn a_script_message_is_delivered_even_if_the_caller_cancels() {
     let network = MemoryNetwork::new(3);
-    let nodes = three(&network).await;
+    let nodes = three_nodes(&network).await;
     let (leader, writer, reader) = by_role(&nodes);
-    network.set_link(writer.address(), leader.address(), slow());
+    network.set_link(writer.address(), leader.address(), slow_link());
     let subscriber = listen(reader).await;
-    let given_up = timeout(Duration::from_millis(10), run(writer, set_and_publish("a"))).await;
-    assert!(given_up.is_err());
+    let result = timeout(Duration::from_millis(10), run(writer, set_and_publish("a"))).await;
+    assert!(result.is_err());
     assert_eq!(next(&subscriber).await, "a");
 }

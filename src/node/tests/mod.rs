@@ -2,7 +2,6 @@
 //!
 //! These scenarios need all modules together. Every wait has a deadline.
 
-mod asking;
 pub(super) mod bound;
 mod cache;
 mod causal;
@@ -14,6 +13,7 @@ mod jobs;
 mod logged_messages;
 mod operators;
 mod random;
+mod script_pubsub;
 mod tunnels;
 mod users;
 
@@ -31,7 +31,7 @@ use crate::pubsub::Kind;
 use crate::time::{Clock, Timestamp};
 use crate::transport::{MemoryNetwork, Secret, Socket};
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn address(number: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, number], 7000))
@@ -52,10 +52,10 @@ pub(super) async fn node(network: &MemoryNetwork, number: u8, seeds: &[u8], expe
 }
 
 pub(super) async fn start(network: &MemoryNetwork, number: u8, config: Config) -> Node {
-    start_watched(network, number, config, None).await
+    start_with_witness(network, number, config, None).await
 }
 
-async fn start_watched(
+async fn start_with_witness(
     network: &MemoryNetwork,
     number: u8,
     config: Config,
@@ -68,14 +68,14 @@ async fn start_watched(
     Node::assemble(config, parts).await.unwrap()
 }
 
-pub(super) async fn three(network: &MemoryNetwork) -> [Node; 3] {
+pub(super) async fn three_nodes(network: &MemoryNetwork) -> [Node; 3] {
     let nodes = [
         node(network, 1, &[1, 2, 3], 3).await,
         node(network, 2, &[1, 2, 3], 3).await,
         node(network, 3, &[1, 2, 3], 3).await,
     ];
     for node in &nodes {
-        timeout(PATIENCE, node.ready()).await.expect("a node is ready in time");
+        timeout(TEST_TIMEOUT, node.ready()).await.expect("a node is ready in time");
     }
     nodes
 }
@@ -97,19 +97,19 @@ pub(super) fn command(words: &str) -> Command {
     Command::parse(&words).unwrap()
 }
 
-pub(super) async fn ask(node: &Node, words: &str) -> Reply {
+pub(super) async fn exec(node: &Node, words: &str) -> Reply {
     run(node, command(words)).await.unwrap()
 }
 
 pub(super) async fn run(node: &Node, command: Command) -> Result<Reply, Error> {
-    timeout(PATIENCE, node.command(command)).await.expect("an answer in time")
+    timeout(TEST_TIMEOUT, node.command(command)).await.expect("an answer in time")
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_without_seeds_is_ready_alone() {
     let network = MemoryNetwork::new(1);
     let node = node(&network, 1, &[], 1).await;
-    timeout(PATIENCE, node.ready()).await.unwrap();
+    timeout(TEST_TIMEOUT, node.ready()).await.unwrap();
     assert_eq!(run(&node, hset("f")).await, Ok(Reply::Integer(1)));
     assert_eq!(run(&node, hget("f")).await, Ok(Reply::Bulk(Bytes::from_static(b"v"))));
     assert_eq!(node.status().node.state, status::State::Ready);
@@ -118,7 +118,7 @@ async fn a_node_without_seeds_is_ready_alone() {
 #[tokio::test(start_paused = true)]
 async fn three_nodes_form_one_cluster_and_agree() {
     let network = MemoryNetwork::new(1);
-    let nodes = three(&network).await;
+    let nodes = three_nodes(&network).await;
     for (round, writer) in nodes.iter().enumerate() {
         let field = format!("f{round}");
         assert_eq!(run(writer, hset(&field)).await, Ok(Reply::Integer(1)));
@@ -136,7 +136,7 @@ async fn three_nodes_form_one_cluster_and_agree() {
 #[tokio::test(start_paused = true)]
 async fn a_message_published_anywhere_reaches_a_fresh_subscriber() {
     let network = MemoryNetwork::new(1);
-    let nodes = three(&network).await;
+    let nodes = three_nodes(&network).await;
     for round in 0..100u32 {
         let channel = Bytes::from(format!("reply-{round}"));
         let listener = &nodes[round as usize % 3];
@@ -146,30 +146,30 @@ async fn a_message_published_anywhere_reaches_a_fresh_subscriber() {
             let payload = Bytes::from_static(b"m");
             let count = publisher.publish(Kind::Channel, &channel, payload).unwrap().await;
             assert_eq!(count, 1, "round {round}");
-            let delivery = timeout(PATIENCE, subscriber.receive()).await.unwrap().unwrap();
+            let delivery = timeout(TEST_TIMEOUT, subscriber.receive()).await.unwrap().unwrap();
             assert_eq!(delivery.message().unwrap().channel, channel);
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_comer_hears_what_is_published_once_it_is_ready() {
+async fn a_late_joiner_receives_messages_once_it_is_ready() {
     let network = MemoryNetwork::new(1);
     let first = node(&network, 1, &[], 1).await;
-    timeout(PATIENCE, first.ready()).await.unwrap();
+    timeout(TEST_TIMEOUT, first.ready()).await.unwrap();
     let late = node(&network, 2, &[1], 1).await;
-    timeout(PATIENCE, late.ready()).await.unwrap();
+    timeout(TEST_TIMEOUT, late.ready()).await.unwrap();
     let subscriber = late.subscriber();
     subscriber.subscribe(Kind::Channel, b"c").unwrap().in_effect().await;
-    let counted = first.publish(Kind::Channel, b"c", Bytes::from_static(b"m")).unwrap();
-    assert_eq!(counted.await, 1);
+    let receivers = first.publish(Kind::Channel, b"c", Bytes::from_static(b"m")).unwrap();
+    assert_eq!(receivers.await, 1);
     assert_eq!(late.status().raft.role, status::Role::Observer);
 }
 
 #[tokio::test(start_paused = true)]
 async fn leaving_one_by_one_leaves_the_last_in_charge() {
     let network = MemoryNetwork::new(1);
-    let [first, second, third] = three(&network).await;
+    let [first, second, third] = three_nodes(&network).await;
     first.leave().await;
     assert_eq!(run(&second, hset("a")).await, Ok(Reply::Integer(1)));
     second.leave().await;
@@ -178,21 +178,21 @@ async fn leaving_one_by_one_leaves_the_last_in_charge() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_majority_a_write_says_so_and_messages_go_on() {
+async fn without_a_majority_writes_fail_but_messages_work() {
     let network = MemoryNetwork::new(1);
-    let [first, second, third] = three(&network).await;
+    let [first, second, third] = three_nodes(&network).await;
     network.isolate(address(2));
     network.isolate(address(3));
-    let refused = run(&first, hset("a")).await;
+    let result = run(&first, hset("a")).await;
     assert!(
-        matches!(refused, Err(Error::ClusterDown { alive: 1, voters: 3 } | Error::Unknown)),
-        "{refused:?}"
+        matches!(result, Err(Error::ClusterDown { alive: 1, voters: 3 } | Error::Unknown)),
+        "{result:?}"
     );
     let subscriber = first.subscriber();
     subscriber.subscribe(Kind::Channel, b"c").unwrap().in_effect().await;
     assert_eq!(first.publish(Kind::Channel, b"c", Bytes::new()).unwrap().await, 1);
     network.heal();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while run(&first, hset("b")).await.is_err() {
         assert!(Instant::now() < deadline, "the cluster did not come back");
     }
@@ -200,29 +200,29 @@ async fn without_a_majority_a_write_says_so_and_messages_go_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_behind_a_write_that_failed_is_not_answered_from_what_is_here() {
+async fn a_read_after_a_failed_write_does_not_use_stale_local_state() {
     let network = MemoryNetwork::new(1);
-    let [first, second, third] = three(&network).await;
+    let [first, second, third] = three_nodes(&network).await;
     run(&first, hset("a")).await.unwrap();
     network.isolate(address(3));
     // The others go on without it, and what it has is old.
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     let delete = Command::parse(&["DEL".into(), "h".into()]).unwrap();
     while run(&first, delete.clone()).await.is_err() {
         assert!(Instant::now() < deadline, "two of three go on");
     }
     let requests = [hset("b"), hget("a")].map(|it| Request::One(Operation::new(0, it)));
-    let replies = timeout(PATIENCE * 4, third.execute(requests.into())).await.unwrap();
+    let replies = timeout(TEST_TIMEOUT * 4, third.execute(requests.into())).await.unwrap();
     assert!(replies.iter().all(Result::is_err), "{replies:?}");
     drop(second);
 }
 
 #[derive(Debug, Default)]
-struct Diary(Mutex<Vec<Seen>>);
+struct EventLog(Mutex<Vec<Seen>>);
 
-impl Witness for Diary {
-    fn see(&self, seen: Seen) {
-        self.0.lock().push(seen);
+impl Witness for EventLog {
+    fn see(&self, event: Seen) {
+        self.0.lock().push(event);
     }
 
     fn look(&self, index: u64) -> Look {
@@ -231,29 +231,31 @@ impl Witness for Diary {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_witness_is_told_of_votes_and_of_each_entry_from_the_log_to_the_state() {
-    let (network, diary) = (MemoryNetwork::new(1), Arc::new(Diary::default()));
-    let witness: Arc<dyn Witness> = Arc::<Diary>::clone(&diary);
-    let node = start_watched(&network, 1, config(1, &[], 1), Some(witness)).await;
-    timeout(PATIENCE, node.ready()).await.unwrap();
+async fn a_witness_observes_the_election_and_each_stage_of_an_entry_in_order() {
+    let (network, event_log) = (MemoryNetwork::new(1), Arc::new(EventLog::default()));
+    let witness: Arc<dyn Witness> = Arc::<EventLog>::clone(&event_log);
+    let node = start_with_witness(&network, 1, config(1, &[], 1), Some(witness)).await;
+    timeout(TEST_TIMEOUT, node.ready()).await.unwrap();
     run(&node, hset("a")).await.unwrap();
-    let told = diary.0.lock();
-    let leads = |seen: &Seen| matches!(seen, Seen::Voted(vote) if vote.is_elected);
-    let elected = told.iter().position(leads).expect("it was elected");
-    let replied = |deed: &Deed| matches!(deed.event, crate::keyspace::Event::Replied { .. });
-    let written = |seen: &Seen| matches!(seen, Seen::Applied(applied) if applied.deed.as_ref().is_some_and(replied));
-    let applied = told.iter().position(written).expect("the write was applied");
-    let Seen::Applied(write) = &told[applied] else { unreachable!("it is one") };
+    let events = event_log.0.lock();
+    let is_election = |event: &Seen| matches!(event, Seen::Voted(vote) if vote.is_elected);
+    let elected = events.iter().position(is_election).expect("it was elected");
+    let is_reply = |effect: &Deed| matches!(effect.event, crate::keyspace::Event::Replied { .. });
+    let is_applied_write = |event: &Seen| matches!(event, Seen::Applied(applied) if applied.deed.as_ref().is_some_and(is_reply));
+    let applied = events.iter().position(is_applied_write).expect("the write was applied");
+    let Seen::Applied(write) = &events[applied] else { unreachable!("it is one") };
     let mark = write.logged.mark;
-    let at = |is: &dyn Fn(&Seen) -> bool| told.iter().position(is).expect("it was told");
-    let appended = at(&|seen| matches!(seen, Seen::Appended(all) if all.contains(&write.logged)));
-    let durable = at(&|seen| matches!(seen, Seen::Durable(last) if *last >= mark));
-    let committed = at(&|seen| matches!(seen, Seen::Committed(last) if *last >= mark));
+    let index_of =
+        |predicate: &dyn Fn(&Seen) -> bool| events.iter().position(predicate).expect("it was told");
+    let appended =
+        index_of(&|event| matches!(event, Seen::Appended(all) if all.contains(&write.logged)));
+    let durable = index_of(&|event| matches!(event, Seen::Durable(last) if *last >= mark));
+    let committed = index_of(&|event| matches!(event, Seen::Committed(last) if *last >= mark));
     assert!(elected < appended && appended < durable && durable < committed);
     assert!(committed < applied);
-    let faults = |seen: &Seen| {
-        if let Seen::State(_, _, faults) = seen { Some(faults.clone()) } else { None }
+    let faults = |event: &Seen| {
+        if let Seen::State(_, _, faults) = event { Some(faults.clone()) } else { None }
     };
-    let faults: Vec<_> = told.iter().filter_map(faults).collect();
+    let faults: Vec<_> = events.iter().filter_map(faults).collect();
     assert!(!faults.is_empty() && faults.iter().all(Vec::is_empty), "{faults:?}");
 }

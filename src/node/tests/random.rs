@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{ask, command, three};
+use super::{command, exec, three_nodes};
 use crate::command::{Operation, Reply, Request};
 use crate::node::Consistency;
 use crate::transport::MemoryNetwork;
@@ -12,13 +12,13 @@ use crate::transport::MemoryNetwork;
 #[tokio::test(start_paused = true)]
 async fn random_reads_differ_in_a_pipeline_in_a_transaction_and_between_nodes() {
     let network = MemoryNetwork::new(1);
-    let nodes = three(&network).await;
+    let nodes = three_nodes(&network).await;
     for (write, pair) in [("SADD s", false), ("HSET h", true), ("ZADD z", true), ("MSET", true)] {
         let word = |n| if pair { format!(" {n} {n}") } else { format!(" {n}") };
-        ask(&nodes[0], &format!("{write}{}", (0..1000).map(word).collect::<String>())).await;
+        exec(&nodes[0], &format!("{write}{}", (0..1000).map(word).collect::<String>())).await;
     }
     for node in &nodes {
-        assert_eq!(ask(node, "DBSIZE").await, Reply::Integer(1003));
+        assert_eq!(exec(node, "DBSIZE").await, Reply::Integer(1003));
     }
     for read in
         ["SRANDMEMBER s", "SRANDMEMBER s -2", "HRANDFIELD h", "ZRANDMEMBER z 2", "RANDOMKEY"]
@@ -27,17 +27,17 @@ async fn random_reads_differ_in_a_pipeline_in_a_transaction_and_between_nodes() 
         let pipeline = vec![Request::One(operation.clone()); 10];
         let transaction =
             [Request::Transaction { watched: Vec::new(), operations: vec![operation; 10] }];
-        let mut drawn = Vec::new();
+        let mut samples = Vec::new();
         for node in &nodes {
-            drawn.extend(node.read(&pipeline, Consistency::Local).await.unwrap());
+            samples.extend(node.read(&pipeline, Consistency::Local).await.unwrap());
             for request in pipeline.chunks(1) {
-                drawn.extend(node.read(request, Consistency::Local).await.unwrap());
+                samples.extend(node.read(request, Consistency::Local).await.unwrap());
             }
             let replies = node.read(&transaction, Consistency::Local).await.unwrap();
             let [Reply::Array(replies)] = &replies[..] else { panic!("{replies:?}") };
-            drawn.extend_from_slice(replies);
+            samples.extend_from_slice(replies);
         }
-        let different: BTreeSet<_> = drawn.iter().map(|reply| format!("{reply:?}")).collect();
-        assert!(different.len() > 75, "{read}: {} of {}", different.len(), drawn.len());
+        let distinct: BTreeSet<_> = samples.iter().map(|reply| format!("{reply:?}")).collect();
+        assert!(distinct.len() > 75, "{read}: {} of {}", distinct.len(), samples.len());
     }
 }

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::{PATIENCE, address, ask, three};
+use super::{TEST_TIMEOUT, address, exec, three_nodes};
 use crate::node::*;
 use crate::transport::MemoryNetwork;
 use crate::tunnel::Error;
@@ -21,71 +21,71 @@ fn echo(node: &Node) {
     });
 }
 
-async fn is_echoed(from: &Node, to: &Node, size: usize) {
+async fn assert_echo(from: &Node, to: &Node, size: usize) {
     let sent: Vec<u8> = (0..=250).cycle().skip(size % 251).take(size).collect();
     let (mut reader, mut writer) = tokio::io::split(from.connect(to.id(), b"echo").await.unwrap());
-    let mut back = Vec::new();
+    let mut echoed = Vec::new();
     let write = async { writer.write_all(&sent).await.and(writer.shutdown().await) };
-    let both = async { tokio::try_join!(write, reader.read_to_end(&mut back)) };
-    timeout(PATIENCE, both).await.unwrap().unwrap();
-    assert!(back == sent, "{} of {size} bytes came back", back.len());
+    let both = async { tokio::try_join!(write, reader.read_to_end(&mut echoed)) };
+    timeout(TEST_TIMEOUT, both).await.unwrap().unwrap();
+    assert!(echoed == sent, "{} of {size} bytes came back", echoed.len());
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_streams_than_the_transport_has_carry_their_bytes() {
-    let [a, b, _c] = three(&MemoryNetwork::new(1)).await;
+async fn byte_streams_can_outnumber_the_transport_stream_limit() {
+    let [a, b, _c] = three_nodes(&MemoryNetwork::new(1)).await;
     echo(&b);
     let sizes = (0..300).chain([500_000]);
-    join_all(sizes.map(|size| is_echoed(&a, &b, size))).await;
-    is_echoed(&b, &b, 200_000).await;
+    join_all(sizes.map(|size| assert_echo(&a, &b, size))).await;
+    assert_echo(&b, &b, 200_000).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_reader_that_stalls_holds_up_only_its_own_writer() {
-    let [a, b, _c] = three(&MemoryNetwork::new(1)).await;
+    let [a, b, _c] = three_nodes(&MemoryNetwork::new(1)).await;
     echo(&b);
     let mut listener = b.listen(b"slow").unwrap();
     let mut stalled = Vec::new();
     for _ in 0..8 {
         let (mut stream, mut written) = (a.connect(b.id(), b"slow").await.unwrap(), 0);
-        while let Ok(count) = timeout(PATIENCE / 600, stream.write(&[7; 10_000])).await {
+        while let Ok(count) = timeout(TEST_TIMEOUT / 600, stream.write(&[7; 10_000])).await {
             written += count.unwrap();
         }
         assert_eq!(written, 64 * 1024);
         stalled.push(stream);
     }
-    is_echoed(&a, &b, 100_000).await;
-    ask(&a, "SET k v").await;
+    assert_echo(&a, &b, 100_000).await;
+    exec(&a, "SET k v").await;
     drop(stalled);
     let (mut stream, mut read) = (listener.accept().await.unwrap(), Vec::new());
-    timeout(PATIENCE, stream.read_to_end(&mut read)).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, stream.read_to_end(&mut read)).await.unwrap().unwrap();
     assert_eq!((stream.peer(), read.len()), (a.id(), 64 * 1024));
     assert_eq!(stream.write(b"x").await.unwrap_err().kind(), ErrorKind::BrokenPipe);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_fails_says_why_and_the_link_is_made_again() {
+async fn failures_report_their_cause_and_the_link_reconnects() {
     let network = MemoryNetwork::new(1);
-    let [a, b, _c] = three(&network).await;
+    let [a, b, _c] = three_nodes(&network).await;
     echo(&b);
     assert!(matches!(b.listen(b"echo"), Err(Error::Refused(_))));
     assert!(matches!(b.listen(&[0; 256]), Err(Error::Refused(text)) if text.contains("255")));
-    let nobody = a.connect(b.id(), b"other").await;
-    assert!(matches!(nobody, Err(Error::Refused(text)) if text.contains("nobody listens")));
+    let no_listener = a.connect(b.id(), b"other").await;
+    assert!(matches!(no_listener, Err(Error::Refused(text)) if text.contains("nobody listens")));
     assert!(matches!(a.connect(NodeId::from_random(5), b"echo").await, Err(Error::Unreachable(_))));
 
     let (mut stream, mut events) = (a.connect(b.id(), b"echo").await.unwrap(), b.events());
     network.isolate(address(2));
-    let broken = timeout(PATIENCE, stream.read_u8()).await.unwrap().unwrap_err();
+    let broken = timeout(TEST_TIMEOUT, stream.read_u8()).await.unwrap().unwrap_err();
     assert_eq!(broken.kind(), ErrorKind::ConnectionReset);
-    let gone = timeout(PATIENCE, a.connect(b.id(), b"echo")).await.unwrap();
+    let result = timeout(TEST_TIMEOUT, a.connect(b.id(), b"echo")).await.unwrap();
     assert!(
-        matches!(&gone, Err(Error::Unreachable(text)) if text.contains("no member")),
-        "{gone:?}"
+        matches!(&result, Err(Error::Unreachable(text)) if text.contains("no member")),
+        "{result:?}"
     );
     network.heal();
     let renewed =
         async { while !matches!(events.next().await, Some(Event::SessionRenewed { .. })) {} };
-    timeout(PATIENCE, renewed).await.unwrap();
-    is_echoed(&a, &b, 10).await;
+    timeout(TEST_TIMEOUT, renewed).await.unwrap();
+    assert_echo(&a, &b, 10).await;
 }

@@ -4,11 +4,11 @@ use super::*;
 use crate::command::users::{self, Caller, Rules, UsersChange};
 use crate::keyspace::{Keyspace, Limits, Restore};
 
-async fn set(node: &Node, name: &'static str, rules: &str) {
+async fn set_user(node: &Node, name: &'static str, rules: &str) {
     let words: Vec<Bytes> = rules.split(' ').map(|word| word.to_owned().into()).collect();
     let change = UsersChange::Set(name.into(), Rules::parse(&words).unwrap());
     assert_eq!(node.execute(vec![change.into()]).await, [Ok(Reply::Ok)]);
-    node.spread_users().await;
+    node.propagate_users().await;
 }
 
 /// A user as a node has it now.
@@ -21,54 +21,54 @@ fn requests(lines: &[&str]) -> Vec<Request> {
     lines.iter().map(|line| Request::One(Operation::new(0, command(line)))).collect()
 }
 
-async fn until(node: &Node, holds: impl FnMut(&crate::consensus::KnownUsers) -> bool) {
-    timeout(PATIENCE, node.users().wait_for(holds)).await.unwrap().unwrap();
+async fn until(node: &Node, condition: impl FnMut(&crate::consensus::KnownUsers) -> bool) {
+    timeout(TEST_TIMEOUT, node.users().wait_for(condition)).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_checked_by_old_rights_has_no_effect_and_reads_nothing() {
+async fn requests_checked_against_outdated_permissions_are_rejected() {
     let network = MemoryNetwork::new(1);
-    let nodes = three(&network).await;
+    let nodes = three_nodes(&network).await;
     let old = caller(&nodes[1], "default");
-    set(&nodes[0], "default", "-incr").await;
+    set_user(&nodes[0], "default", "-incr").await;
     assert!(nodes.iter().all(|node| caller(node, "default") != old), "a node lacks the change");
     let script = "EVAL return(redis.call('set','s',1)) 0";
     for node in &nodes {
         let stale = node.execute_for(old.as_ref(), requests(&["GET n", "INCR n", script, "GET n"]));
         // It may share the entry, and has no guard.
-        let free = node.execute(requests(&["EVAL return(redis.call('incr','free')) 0"]));
-        let (stale, free) = tokio::join!(stale, free);
+        let unguarded = node.execute(requests(&["EVAL return(redis.call('incr','free')) 0"]));
+        let (stale, unguarded) = tokio::join!(stale, unguarded);
         assert_eq!(stale, vec![Ok(users::outdated()); 4]);
-        assert!(matches!(free[..], [Ok(Reply::Integer(_))]), "{free:?}");
+        assert!(matches!(unguarded[..], [Ok(Reply::Integer(_))]), "{unguarded:?}");
         let pop = Operation::new(0, command("BLMOVE a b LEFT LEFT 0"));
-        let waited = node.wait_for(old.clone(), pop, std::future::pending()).await;
-        assert_eq!(waited.unwrap().0, users::outdated());
+        let result = node.wait_for(old.clone(), pop, std::future::pending()).await;
+        assert_eq!(result.unwrap().0, users::outdated());
     }
-    assert_eq!(ask(&nodes[2], "EXISTS n s").await, Reply::Integer(0));
+    assert_eq!(exec(&nodes[2], "EXISTS n s").await, Reply::Integer(0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_cut_off_stops_trusting_its_users() {
     let network = MemoryNetwork::new(1);
-    let nodes = three(&network).await;
-    set(&nodes[0], "u", "on nopass +@all ~*").await;
+    let nodes = three_nodes(&network).await;
+    set_user(&nodes[0], "u", "on nopass +@all ~*").await;
     let old = caller(&nodes[2], "u");
     network.isolate(address(3));
     until(&nodes[2], |known| !known.is_current).await;
     assert!(nodes[2].confirm_users().await.is_err());
-    set(&nodes[0], "u", "-@all").await;
+    set_user(&nodes[0], "u", "-@all").await;
     let write = nodes[2].execute_for(old.as_ref(), requests(&["SET k v"]));
     let (written, ()) = tokio::join!(write, async { network.heal() });
     assert_ne!(written, [Ok(Reply::Ok)]);
     until(&nodes[2], |known| known.is_current).await;
     assert_eq!(caller(&nodes[2], "u"), caller(&nodes[0], "u"));
-    assert_eq!(ask(&nodes[0], "EXISTS k").await, Reply::Integer(0));
+    assert_eq!(exec(&nodes[0], "EXISTS k").await, Reply::Integer(0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_users_file_takes_effect_once_and_users_are_in_snapshots() {
     let (network, folder) = (MemoryNetwork::new(1), tempfile::tempdir().unwrap());
-    let begin = async |number: u8, text: &str| {
+    let start_with_users = async |number: u8, text: &str| {
         let mut config = config(number, &[1][..usize::from(number > 1)], 1);
         let path = folder.path().join(number.to_string());
         std::fs::write(&path, text).unwrap();
@@ -80,12 +80,12 @@ async fn a_users_file_takes_effect_once_and_users_are_in_snapshots() {
     };
     let names = |state: &Keyspace| state.users().all().into_keys().collect::<Vec<_>>();
     let old = "\u{feff}user default off\r\nuser gone on >hunter2\r\n";
-    let first = begin(1, old).await;
+    let first = start_with_users(1, old).await;
     assert!(!first.users().borrow().users.default_user().accepts(None, None));
-    set(&first, "made", "on >hunter2").await;
-    let _second = begin(2, "user new on >hunter2").await;
-    let third = begin(3, old).await;
-    ask(&third, "FLUSHALL").await;
+    set_user(&first, "made", "on >hunter2").await;
+    let _second = start_with_users(2, "user new on >hunter2").await;
+    let third = start_with_users(3, old).await;
+    exec(&third, "FLUSHALL").await;
     let snapshot = third.consensus().with_state(Keyspace::snapshot);
     let mut restore = Restore::new(Limits::default());
     for chunk in snapshot.chunks() {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{Conditions, Row};
 
 /// How much text of rows is kept; of more, the rest is read each time.
-const KEPT_MAX: usize = 128 * 1024 * 1024;
+const CACHE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// The rows of the last answer, in its order. Bounded by what is listed, and by [`KEPT_MAX`].
 #[derive(Debug, Default)]
@@ -25,54 +25,54 @@ struct Entry {
     /// None for what is no row: it is passed over, so that it harms no other row.
     row: Option<Row>,
     /// See [`Row::marks`]. Here, so that a row which lacks a text is not touched.
-    marks: u128,
+    bloom: u128,
 }
 
 type BufferId = (usize, usize);
 
-fn place(bytes: &Bytes) -> BufferId {
+fn buffer_id(bytes: &Bytes) -> BufferId {
     (bytes.as_ptr().addr(), bytes.len())
 }
 
 impl Entry {
-    fn read(field: &Bytes, value: &Bytes) -> Self {
+    fn parse(field: &Bytes, value: &Bytes) -> Self {
         let row = Row::parse(value.clone()).ok();
-        let marks = row.as_ref().map_or(0, Row::marks);
-        Self { field: field.clone(), value: value.clone(), row, marks }
+        let bloom = row.as_ref().map_or(0, Row::bloom);
+        Self { field: field.clone(), value: value.clone(), row, bloom }
     }
 }
 
 impl Cache {
     /// Takes the fields and values of the hash as they are now, and hands their rows that meet the conditions to `look`, in that order.
-    pub(super) fn look<'a, R>(
+    pub(super) fn scan<'a, R>(
         &mut self,
         pairs: impl Iterator<Item = (&'a Bytes, &'a Bytes)>,
         conditions: &Conditions,
-        look: impl FnOnce(&mut dyn Iterator<Item = &Row>) -> R,
+        visit: impl FnOnce(&mut dyn Iterator<Item = &Row>) -> R,
     ) -> R {
         let has_changed = self.update(pairs);
-        let marks = conditions.marks();
-        let likely = self.entries.iter().filter(|entry| entry.marks & marks == marks);
-        let rows = likely.filter_map(|entry| entry.row.as_ref());
-        let seen = look(&mut rows.filter(|row| conditions.matches(row)));
+        let bloom = conditions.bloom();
+        let candidates = self.entries.iter().filter(|entry| entry.bloom & bloom == bloom);
+        let rows = candidates.filter_map(|entry| entry.row.as_ref());
+        let result = visit(&mut rows.filter(|row| conditions.matches(row)));
         if has_changed {
             self.trim();
         }
-        seen
+        result
     }
 
     /// Tells whether a row was read.
     fn update<'a>(&mut self, mut pairs: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> bool {
         let (mut at, mut has_changed) = (0usize, false);
         while let Some((field, value)) = pairs.next() {
-            let is_known = |entry: &Entry| place(&entry.value) == place(value);
+            let is_known = |entry: &Entry| buffer_id(&entry.value) == buffer_id(value);
             if self.entries.get(at).is_some_and(is_known) {
                 at = at.saturating_add(1);
                 continue;
             }
             if let Some(entry) = self.entries.get_mut(at).filter(|it| it.field == field) {
                 // It was written anew.
-                (*entry, has_changed) = (Entry::read(field, value), true);
+                (*entry, has_changed) = (Entry::parse(field, value), true);
             } else if at < self.entries.len() && self.entries.last().is_some_and(is_known) {
                 // The hash has removed a row, and its last one has taken the place.
                 self.entries.swap_remove(at);
@@ -94,26 +94,26 @@ impl Cache {
         pairs: impl Iterator<Item = (&'a Bytes, &'a Bytes)>,
     ) {
         let mut before: Vec<Option<Entry>> = before.into_iter().map(Some).collect();
-        let places = places(&before);
+        let positions = index_by_buffer(&before);
         for (at, (field, value)) in pairs.enumerate() {
-            let here = before.get_mut(at);
-            let here = here.filter(|entry| {
-                entry.as_ref().is_some_and(|entry| place(&entry.value) == place(value))
+            let unmoved = before.get_mut(at);
+            let unmoved = unmoved.filter(|entry| {
+                entry.as_ref().is_some_and(|entry| buffer_id(&entry.value) == buffer_id(value))
             });
-            let entry = match here {
+            let entry = match unmoved {
                 Some(entry) => entry.take(),
-                None => places.get(&place(value)).and_then(|at| before.get_mut(*at)?.take()),
+                None => positions.get(&buffer_id(value)).and_then(|at| before.get_mut(*at)?.take()),
             };
-            self.entries.push(entry.unwrap_or_else(|| Entry::read(field, value)));
+            self.entries.push(entry.unwrap_or_else(|| Entry::parse(field, value)));
         }
     }
 
     /// Forgets what is too much to keep.
     fn trim(&mut self) {
-        let mut kept = 0usize;
+        let mut total = 0usize;
         let fits = |entry: &&Entry| {
-            kept = kept.saturating_add(entry.value.len());
-            kept <= KEPT_MAX
+            total = total.saturating_add(entry.value.len());
+            total <= CACHE_BYTES_MAX
         };
         let fitting = self.entries.iter().take_while(fits).count();
         self.entries.truncate(fitting);
@@ -121,9 +121,9 @@ impl Cache {
 }
 
 /// Where each piece of memory stood; the entries keep them apart.
-fn places(entries: &[Option<Entry>]) -> BTreeMap<BufferId, usize> {
-    let there = entries.iter().enumerate();
-    there.filter_map(|(at, entry)| Some((place(&entry.as_ref()?.value), at))).collect()
+fn index_by_buffer(entries: &[Option<Entry>]) -> BTreeMap<BufferId, usize> {
+    let indexed = entries.iter().enumerate();
+    indexed.filter_map(|(at, entry)| Some((buffer_id(&entry.as_ref()?.value), at))).collect()
 }
 
 #[cfg(test)]
@@ -136,15 +136,15 @@ mod tests {
 
     fn rows(cache: &mut Cache, pairs: &[(Bytes, Bytes)]) -> Vec<Row> {
         let pairs = pairs.iter().map(|(field, value)| (field, value));
-        cache.look(pairs, &Conditions::none(), |rows| rows.cloned().collect())
+        cache.scan(pairs, &Conditions::none(), |rows| rows.cloned().collect())
     }
 
-    fn is_one(one: &Row, other: &Row) -> bool {
+    fn shares_buffer(one: &Row, other: &Row) -> bool {
         std::ptr::eq(one.json(), other.json())
     }
 
     #[test]
-    fn a_row_is_read_once_wherever_it_moves() {
+    fn moved_row_is_not_parsed_again() {
         let mut cache = Cache::default();
         let mut pairs = vec![pair("a", 1), pair("b", 1), pair("c", 1), pair("d", 1)];
         let first = rows(&mut cache, &pairs);
@@ -155,7 +155,7 @@ mod tests {
         pairs.push(("odd".into(), "no row".into()));
         let second = rows(&mut cache, &pairs);
         assert_eq!(second.iter().map(Row::room_id).collect::<String>(), "dbc");
-        assert!(is_one(&first[3], &second[0]) && is_one(&first[2], &second[2]));
+        assert!(shares_buffer(&first[3], &second[0]) && shares_buffer(&first[2], &second[2]));
         assert!(second[1].json().contains("\"clients\":2"));
         assert_eq!(cache.entries.len(), 4);
         assert!(rows(&mut cache, &[]).is_empty());
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_marks_of_texts_pass_over_no_row_that_matches() {
+    fn bloom_filter_skips_no_matching_row() {
         let row = |number: usize| {
             let (map, mode) = (number % 50, number % 3);
             let text = format!(
@@ -174,7 +174,7 @@ mod tests {
         let (mut cache, pairs) = (Cache::default(), (0..300).map(row).collect::<Vec<_>>());
         let mut count = |conditions: Conditions| {
             let pairs = pairs.iter().map(|(field, value)| (field, value));
-            cache.look(pairs, &conditions, |rows| rows.count())
+            cache.scan(pairs, &conditions, |rows| rows.count())
         };
         let of_map = Conditions::none().and("map", "m7").and("locked", false);
         assert_eq!(count(of_map.clone()), 6);

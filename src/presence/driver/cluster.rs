@@ -14,20 +14,20 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use super::cache::Cache;
-use super::order::Order;
+use super::order::WriteOrder;
 use super::{Conditions, Driver, Error, ROOMS_KEY, Row, Sort};
 use crate::command::bound::Exchange;
 use crate::command::entry::Binding;
 use crate::command::{BoundCommand, Command, HashCommand, KeyCommand, Operation, Reply, Request};
 use crate::node::{self, Node};
-use crate::presence::patience::Patience;
+use crate::presence::budget::RetryBudget;
 use crate::presence::{self, Config};
 
 /// How often a change is tried anew because others changed the same room.
-const TRIES: usize = 16;
+const ATTEMPTS_MAX: usize = 16;
 
 /// How many bytes of rows are removed by one command.
-const TOGETHER_MAX: usize = 512 * 1024;
+const REMOVE_BATCH_BYTES: usize = 512 * 1024;
 
 /// A driver over a [`Node`]. Cheap to clone; all clones are the same, and it can be used before the node is ready: calls wait.
 ///
@@ -41,9 +41,9 @@ const TOGETHER_MAX: usize = 512 * 1024;
 #[derive(Clone)]
 pub struct ClusterDriver {
     node: Node,
-    patience: Duration,
+    retry_timeout: Duration,
     cache: Arc<Mutex<Cache>>,
-    order: Arc<Order>,
+    order: Arc<WriteOrder>,
 }
 
 impl fmt::Debug for ClusterDriver {
@@ -54,9 +54,9 @@ impl fmt::Debug for ClusterDriver {
 
 /// Whether a write that may have been done leaves the same behind when it is done again.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Again {
-    Same,
-    Other,
+enum Retry {
+    Allowed,
+    Forbidden,
 }
 
 impl ClusterDriver {
@@ -69,8 +69,8 @@ impl ClusterDriver {
     /// Makes a driver over a node. Of the settings, `patience` is looked at.
     #[must_use]
     pub fn with(node: Node, config: &Config) -> Self {
-        let patience = config.patience;
-        Self { node, patience, cache: Arc::default(), order: Arc::default() }
+        let retry_timeout = config.patience;
+        Self { node, retry_timeout, cache: Arc::default(), order: Arc::default() }
     }
 
     /// Removes a room if its row names this process, and tells whether it did. A former owner of a room cannot remove its
@@ -79,38 +79,38 @@ impl ClusterDriver {
     /// # Errors
     /// As [`Driver::remove`].
     pub async fn remove_of(&self, room_id: &str, process_id: &str) -> Result<bool, Error> {
-        let patience = &mut self.begin();
-        let turn = self.order.begin(room_id);
-        patience.watch(turn.is_first()).await;
-        for _ in 0..TRIES {
-            let row = self.row(patience, room_id).await?;
+        let budget = &mut self.new_budget();
+        let guard = self.order.begin(room_id);
+        budget.charge(guard.wait_for_earlier()).await;
+        for _ in 0..ATTEMPTS_MAX {
+            let row = self.row(budget, room_id).await?;
             let Some(row) = row.filter(|row| row.text("processId") == Some(process_id)) else {
                 return Ok(false);
             };
-            if self.remove_all(patience, &[row]).await? > 0 {
+            if self.remove_all(budget, &[row]).await? > 0 {
                 return Ok(true);
             }
         }
-        Err(Error::Contended { room_id: room_id.to_owned(), tries: TRIES })
+        Err(Error::Contended { room_id: room_id.to_owned(), tries: ATTEMPTS_MAX })
     }
 
     /// The time of one call, with all its steps.
-    fn begin(&self) -> Patience {
-        Patience::new(self.patience)
+    fn new_budget(&self) -> RetryBudget {
+        RetryBudget::new(self.retry_timeout)
     }
 
     /// Asks until there is an answer, or it must not be asked again.
-    async fn ask(
+    async fn execute(
         &self,
-        patience: &mut Patience,
-        again: Again,
+        budget: &mut RetryBudget,
+        retry: Retry,
         operation: Operation,
     ) -> Result<Reply, Error> {
-        patience.bound(self.node.ready()).await;
+        budget.timeout(self.node.ready()).await;
         loop {
-            let deadline = patience.deadline(self.node.config().consensus.request_timeout);
+            let deadline = budget.deadline(self.node.config().consensus.request_timeout);
             let request = vec![Request::One(operation.clone())];
-            let answers = patience.watch(self.node.execute_by(request, deadline)).await;
+            let answers = budget.charge(self.node.execute_by(request, deadline)).await;
             let error = match answers.into_iter().next() {
                 Some(Ok(Reply::Error(error))) => return Err(Error::Asked(error.into())),
                 Some(Ok(reply)) => return Ok(reply),
@@ -119,122 +119,129 @@ impl ClusterDriver {
             };
             let may_repeat = match error {
                 node::Error::TryAgain | node::Error::ClusterDown { .. } => true,
-                node::Error::Unknown => again == Again::Same,
+                node::Error::Unknown => retry == Retry::Allowed,
                 node::Error::TooLarge { .. } | node::Error::Stopped => false,
             };
-            if !may_repeat || !patience.again().await {
-                return Err(Error::Asked(presence::Error::of_node(&error, patience.spent())));
+            if !may_repeat || !budget.back_off().await {
+                return Err(Error::Asked(presence::Error::from_node(&error, budget.spent())));
             }
         }
     }
 
     /// Reads behind the writes that began before.
-    async fn read(&self, patience: &mut Patience, command: HashCommand) -> Result<Reply, Error> {
-        patience.watch(self.order.settled()).await;
-        self.read_now(patience, command).await
+    async fn read(&self, budget: &mut RetryBudget, command: HashCommand) -> Result<Reply, Error> {
+        budget.charge(self.order.settled()).await;
+        self.read_now(budget, command).await
     }
 
     async fn read_now(
         &self,
-        patience: &mut Patience,
+        budget: &mut RetryBudget,
         command: HashCommand,
     ) -> Result<Reply, Error> {
-        self.ask(patience, Again::Same, Operation::new(0, command.into())).await
+        self.execute(budget, Retry::Allowed, Operation::new(0, command.into())).await
     }
 
     /// Writes what goes with this process.
     async fn write(
         &self,
-        patience: &mut Patience,
-        again: Again,
+        budget: &mut RetryBudget,
+        retry: Retry,
         command: impl Into<Command>,
     ) -> Result<Reply, Error> {
         let operation = Operation { database: 0, binding: Binding::Node, command: command.into() };
-        self.ask(patience, again, operation).await
+        self.execute(budget, retry, operation).await
     }
 
     /// Hands the rows that meet the conditions now to `look`.
-    async fn look<R>(
+    async fn scan<R>(
         &self,
-        patience: &mut Patience,
+        budget: &mut RetryBudget,
         conditions: &Conditions,
-        look: impl FnOnce(&mut dyn Iterator<Item = &Row>) -> R + Send,
+        visit: impl FnOnce(&mut dyn Iterator<Item = &Row>) -> R + Send,
     ) -> Result<R, Error> {
         // After a read, this node's state has every acknowledged write. Its hash is used without a copy of each row.
-        if number(&self.read(patience, HashCommand::Length { key: key() }).await?)? == 0 {
-            return Ok(self.cache.lock().look(std::iter::empty(), conditions, look));
+        if number(&self.read(budget, HashCommand::Length { key: key() }).await?)? == 0 {
+            return Ok(self.cache.lock().scan(std::iter::empty(), conditions, visit));
         }
-        let hash = self.node.consensus().with_state(|state| state.lasting_hash(0, &key()));
+        let hash = self.node.consensus().with_state(|state| state.persistent_hash(0, &key()));
         if let Some(hash) = hash {
-            return Ok(self.cache.lock().look(hash.iter(), conditions, look));
+            return Ok(self.cache.lock().scan(hash.iter(), conditions, visit));
         }
-        let reply = self.read_now(patience, HashCommand::GetAll { key: key() }).await?;
+        let reply = self.read_now(budget, HashCommand::GetAll { key: key() }).await?;
         let Reply::Map(words) = reply else {
             return Err(unexpected(&reply));
         };
         let words: Vec<Bytes> = words.into_iter().filter_map(bulk).collect();
         let pairs = words.as_chunks::<2>().0.iter().map(|[field, value]| (field, value));
-        Ok(self.cache.lock().look(pairs, conditions, look))
+        Ok(self.cache.lock().scan(pairs, conditions, visit))
     }
 
-    async fn row(&self, patience: &mut Patience, room_id: &str) -> Result<Option<Row>, Error> {
+    async fn row(&self, budget: &mut RetryBudget, room_id: &str) -> Result<Option<Row>, Error> {
         let command = HashCommand::Get { key: key(), field: field(room_id) };
-        bulk(self.read_now(patience, command).await?).map(Row::parse).transpose()
+        bulk(self.read_now(budget, command).await?).map(Row::parse).transpose()
     }
 
     /// Writes a row that is this process' own; tells whether it is.
-    async fn set(&self, patience: &mut Patience, row: &Row) -> Result<bool, Error> {
+    async fn set(&self, budget: &mut RetryBudget, row: &Row) -> Result<bool, Error> {
         let (field, value) = (field(row.room_id()), row.bytes());
         let command = BoundCommand::SetField { key: key(), field, value };
-        let reply = self.write(patience, Again::Same, command).await?;
+        let reply = self.write(budget, Retry::Allowed, command).await?;
         if reply == Reply::Nil { Ok(false) } else { number(&reply).map(|_| true) }
     }
 
     /// Puts another text in place of a row, which stays with its process; tells whether the row was still the same.
-    async fn exchange(&self, patience: &mut Patience, old: &Row, new: &Row) -> Result<bool, Error> {
+    async fn compare_and_swap(
+        &self,
+        budget: &mut RetryBudget,
+        old: &Row,
+        new: &Row,
+    ) -> Result<bool, Error> {
         let (field, held, value) = (field(old.room_id()), old.bytes(), Some(new.bytes()));
         let fields = vec![Exchange { field, held, value }];
         let command = BoundCommand::Exchange { key: key(), fields };
-        Ok(number(&self.write(patience, Again::Other, command).await?)? > 0)
+        Ok(number(&self.write(budget, Retry::Forbidden, command).await?)? > 0)
     }
 
     /// Writes a row on behalf of the process that it says it belongs to.
-    async fn persist_of_another(&self, patience: &mut Patience, row: &Row) -> Result<bool, Error> {
-        for _ in 0..TRIES {
-            match self.row(patience, row.room_id()).await? {
-                Some(there) if there.text("processId") != row.text("processId") => {
+    async fn persist_foreign(&self, budget: &mut RetryBudget, row: &Row) -> Result<bool, Error> {
+        for _ in 0..ATTEMPTS_MAX {
+            match self.row(budget, row.room_id()).await? {
+                Some(stored) if stored.text("processId") != row.text("processId") => {
                     return Ok(false);
                 }
-                Some(there) if self.exchange(patience, &there, row).await? => return Ok(true),
+                Some(stored) if self.compare_and_swap(budget, &stored, row).await? => {
+                    return Ok(true);
+                }
                 Some(_) => {}
                 // Its process has ended meanwhile.
-                None if self.set(patience, row).await? => return Ok(true),
+                None if self.set(budget, row).await? => return Ok(true),
                 None => {}
             }
         }
-        Err(Error::Contended { room_id: row.room_id().to_owned(), tries: TRIES })
+        Err(Error::Contended { room_id: row.room_id().to_owned(), tries: ATTEMPTS_MAX })
     }
 
     /// Removes rows that are still the same; gives how many.
-    async fn remove_all(&self, patience: &mut Patience, rows: &[Row]) -> Result<usize, Error> {
+    async fn remove_all(&self, budget: &mut RetryBudget, rows: &[Row]) -> Result<usize, Error> {
         let (mut removed, mut rest) = (0usize, rows);
         while !rest.is_empty() {
             let mut bytes = 0usize;
             let fits = |row: &&Row| {
                 bytes = bytes.saturating_add(row.json().len());
-                bytes <= TOGETHER_MAX
+                bytes <= REMOVE_BATCH_BYTES
             };
             let count = rest.iter().take_while(fits).count().max(1);
-            let (some, more) = rest.split_at(count.min(rest.len()));
-            let gone = |row: &Row| {
+            let (batch, tail) = rest.split_at(count.min(rest.len()));
+            let removal = |row: &Row| {
                 let (field, held) = (field(row.room_id()), row.bytes());
                 Exchange { field, held, value: None }
             };
-            let fields = some.iter().map(gone).collect();
+            let fields = batch.iter().map(removal).collect();
             let command = BoundCommand::Exchange { key: key(), fields };
-            let count = number(&self.write(patience, Again::Same, command).await?)?;
+            let count = number(&self.write(budget, Retry::Allowed, command).await?)?;
             removed = removed.saturating_add(usize::try_from(count).unwrap_or(0));
-            rest = more;
+            rest = tail;
         }
         Ok(removed)
     }
@@ -243,26 +250,26 @@ impl ClusterDriver {
 #[async_trait]
 impl Driver for ClusterDriver {
     async fn has(&self, room_id: &str) -> Result<bool, Error> {
-        let patience = &mut self.begin();
+        let budget = &mut self.new_budget();
         let command = HashCommand::Contains { key: key(), field: field(room_id) };
-        Ok(number(&self.read(patience, command).await?)? > 0)
+        Ok(number(&self.read(budget, command).await?)? > 0)
     }
 
     async fn query(&self, conditions: &Conditions, sort: &Sort) -> Result<Vec<Row>, Error> {
-        let patience = &mut self.begin();
+        let budget = &mut self.new_budget();
         let mut rows: Vec<Row> =
-            self.look(patience, conditions, |rows| rows.cloned().collect()).await?;
+            self.scan(budget, conditions, |rows| rows.cloned().collect()).await?;
         sort.sort(&mut rows);
         Ok(rows)
     }
 
     async fn find_one(&self, conditions: &Conditions, sort: &Sort) -> Result<Option<Row>, Error> {
-        let patience = &mut self.begin();
+        let budget = &mut self.new_budget();
         if let Some(room_id) = conditions.room_id() {
-            patience.watch(self.order.settled()).await;
-            return Ok(self.row(patience, room_id).await?.filter(|row| conditions.matches(row)));
+            budget.charge(self.order.settled()).await;
+            return Ok(self.row(budget, room_id).await?.filter(|row| conditions.matches(row)));
         }
-        self.look(patience, conditions, |rows| sort.first(rows).cloned()).await
+        self.scan(budget, conditions, |rows| sort.first(rows).cloned()).await
     }
 
     async fn find_by_ids(&self, room_ids: &[String]) -> Result<BTreeMap<String, Row>, Error> {
@@ -271,7 +278,7 @@ impl Driver for ClusterDriver {
         }
         let fields = room_ids.iter().map(|id| field(id)).collect();
         let command = HashCommand::GetEach { key: key(), fields };
-        let reply = self.read(&mut self.begin(), command).await?;
+        let reply = self.read(&mut self.new_budget(), command).await?;
         let Reply::Array(values) = reply else {
             return Err(unexpected(&reply));
         };
@@ -281,35 +288,35 @@ impl Driver for ClusterDriver {
     }
 
     async fn insert(&self, row: &Row) -> Result<bool, Error> {
-        let patience = &mut self.begin();
-        let turn = self.order.begin(row.room_id());
-        patience.watch(turn.is_first()).await;
+        let budget = &mut self.new_budget();
+        let guard = self.order.begin(row.room_id());
+        budget.charge(guard.wait_for_earlier()).await;
         let (field, value) = (field(row.room_id()), row.bytes());
         let command = HashCommand::SetIfAbsent { key: key(), field, value };
-        for _ in 0..TRIES {
-            let error = match self.write(patience, Again::Other, command.clone()).await {
+        for _ in 0..ATTEMPTS_MAX {
+            let error = match self.write(budget, Retry::Forbidden, command.clone()).await {
                 Ok(reply) => return Ok(number(&reply)? > 0),
                 Err(error) if error.effect_is_none() => return Err(error),
                 Err(error) => error,
             };
             // It may be there, and it may be this one; what was only silent is put back before anything else is read.
-            match self.row(patience, row.room_id()).await {
-                Ok(Some(there)) => return Ok(there == *row),
+            match self.row(budget, row.room_id()).await {
+                Ok(Some(stored)) => return Ok(stored == *row),
                 Ok(None) => {}
                 Err(_) => return Err(error),
             }
         }
-        Err(Error::Contended { room_id: row.room_id().to_owned(), tries: TRIES })
+        Err(Error::Contended { room_id: row.room_id().to_owned(), tries: ATTEMPTS_MAX })
     }
 
     async fn persist(&self, row: &Row) -> Result<bool, Error> {
-        let patience = &mut self.begin();
-        let turn = self.order.begin(row.room_id());
-        patience.watch(turn.is_first()).await;
-        if self.set(patience, row).await? {
+        let budget = &mut self.new_budget();
+        let guard = self.order.begin(row.room_id());
+        budget.charge(guard.wait_for_earlier()).await;
+        if self.set(budget, row).await? {
             Ok(true)
         } else {
-            self.persist_of_another(patience, row).await
+            self.persist_foreign(budget, row).await
         }
     }
 
@@ -319,42 +326,42 @@ impl Driver for ClusterDriver {
         set: &Map<String, Value>,
         increment: &Map<String, Value>,
     ) -> Result<Option<Row>, Error> {
-        let patience = &mut self.begin();
-        let turn = self.order.begin(room_id);
-        patience.watch(turn.is_first()).await;
-        for _ in 0..TRIES {
-            let Some(old) = self.row(patience, room_id).await? else {
+        let budget = &mut self.new_budget();
+        let guard = self.order.begin(room_id);
+        budget.charge(guard.wait_for_earlier()).await;
+        for _ in 0..ATTEMPTS_MAX {
+            let Some(old) = self.row(budget, room_id).await? else {
                 return Ok(None);
             };
             let new = old.changed(set, increment)?;
-            if self.exchange(patience, &old, &new).await? {
+            if self.compare_and_swap(budget, &old, &new).await? {
                 return Ok(Some(new));
             }
         }
-        Err(Error::Contended { room_id: room_id.to_owned(), tries: TRIES })
+        Err(Error::Contended { room_id: room_id.to_owned(), tries: ATTEMPTS_MAX })
     }
 
     async fn remove(&self, room_id: &str) -> Result<bool, Error> {
-        let patience = &mut self.begin();
-        let turn = self.order.begin(room_id);
-        patience.watch(turn.is_first()).await;
+        let budget = &mut self.new_budget();
+        let guard = self.order.begin(room_id);
+        budget.charge(guard.wait_for_earlier()).await;
         let command = HashCommand::Delete { key: key(), fields: vec![field(room_id)] };
-        Ok(number(&self.write(patience, Again::Same, command).await?)? > 0)
+        Ok(number(&self.write(budget, Retry::Allowed, command).await?)? > 0)
     }
 
     async fn cleanup(&self, process_id: &str) -> Result<usize, Error> {
-        let patience = &mut self.begin();
-        let is_its = |row: &&Row| row.text("processId") == Some(process_id);
+        let budget = &mut self.new_budget();
+        let is_owned = |row: &&Row| row.text("processId") == Some(process_id);
         let mut removed = 0usize;
-        for _ in 0..TRIES {
+        for _ in 0..ATTEMPTS_MAX {
             let rows: Vec<Row> = self
-                .look(patience, &Conditions::none(), |rows| rows.filter(is_its).cloned().collect())
+                .scan(budget, &Conditions::none(), |rows| rows.filter(is_owned).cloned().collect())
                 .await?;
-            let _turn = self.order.begin("");
-            let some = self.remove_all(patience, &rows).await?;
-            removed = removed.saturating_add(some);
+            let _guard = self.order.begin("");
+            let count = self.remove_all(budget, &rows).await?;
+            removed = removed.saturating_add(count);
             // What was changed meanwhile is looked at again.
-            if some >= rows.len() {
+            if count >= rows.len() {
                 break;
             }
         }
@@ -362,11 +369,11 @@ impl Driver for ClusterDriver {
     }
 
     async fn clear(&self) -> Result<(), Error> {
-        let patience = &mut self.begin();
-        patience.watch(self.order.settled()).await;
-        let _turn = self.order.begin("");
+        let budget = &mut self.new_budget();
+        budget.charge(self.order.settled()).await;
+        let _guard = self.order.begin("");
         let command = KeyCommand::Delete { keys: vec![key()] };
-        number(&self.write(patience, Again::Same, command).await?).map(drop)
+        number(&self.write(budget, Retry::Allowed, command).await?).map(drop)
     }
 
     async fn boot(&self) -> Result<(), Error> {

@@ -49,23 +49,23 @@ impl Conditions {
 
     /// What a row has inside, byte by byte, when it meets the condition on its name, if there is one. None for a name that may
     /// be written in more than one way.
-    pub(super) fn name_as_written(&self) -> Option<String> {
+    pub(super) fn name_needle(&self) -> Option<String> {
         let name = self.0.iter().find(|(field, _)| field == "name")?.1.text()?;
         let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c));
         is_plain.then(|| format!("\"name\":\"{name}\""))
     }
 
     /// The bits that every matching row has in [`Row::marks`]. No default is a text.
-    pub(super) fn marks(&self) -> u128 {
-        self.0.iter().fold(0, |marks, (_, wanted)| marks | wanted.marks())
+    pub(super) fn bloom(&self) -> u128 {
+        self.0.iter().fold(0, |bits, (_, wanted)| bits | wanted.bloom())
     }
 
     /// Tells whether a row has all that is wanted.
     #[must_use]
     pub fn matches(&self, row: &Row) -> bool {
         self.0.iter().all(|(field, wanted)| {
-            let found = row.field(field).or_else(|| default_of(field));
-            found.or_else(|| row.metadata(field)).is_some_and(|found| is_same(found, wanted))
+            let actual = row.field(field).or_else(|| default_of(field));
+            actual.or_else(|| row.metadata(field)).is_some_and(|actual| strict_eq(actual, wanted))
         })
     }
 }
@@ -121,7 +121,7 @@ impl Sort {
     /// Sorts rows.
     pub fn sort(&self, rows: &mut Vec<Row>) {
         if !self.0.is_empty() {
-            *rows = merge_sorted(std::mem::take(rows), &|one, other| self.is_behind(one, other));
+            *rows = merge_sorted(std::mem::take(rows), &|one, other| self.is_after(one, other));
         }
     }
 
@@ -130,20 +130,20 @@ impl Sort {
         if self.0.is_empty() {
             return rows.next();
         }
-        rows.reduce(|first, row| if self.is_behind(first, row) { row } else { first })
+        rows.reduce(|first, row| if self.is_after(first, row) { row } else { first })
     }
 
     /// Tells whether `one` belongs behind `other`.
-    fn is_behind(&self, one: &Row, other: &Row) -> bool {
+    fn is_after(&self, one: &Row, other: &Row) -> bool {
         for (field, order) in &self.0 {
-            let (one, other) = (sorted_by(one, field), sorted_by(other, field));
+            let (one, other) = (sort_key(one, field), sort_key(other, field));
             let (more, less) = match order {
                 Order::Ascending => (Ordering::Greater, Ordering::Less),
                 Order::Descending => (Ordering::Less, Ordering::Greater),
             };
             match compare(one, other) {
-                Some(found) if found == more => return true,
-                Some(found) if found == less => return false,
+                Some(actual) if actual == more => return true,
+                Some(actual) if actual == less => return false,
                 _ => {}
             }
         }
@@ -151,7 +151,7 @@ impl Sort {
     }
 }
 
-fn sorted_by<'a>(row: &'a Row, field: &str) -> Option<&'a Scalar> {
+fn sort_key<'a>(row: &'a Row, field: &str) -> Option<&'a Scalar> {
     row.field(field).or_else(|| default_of(field)).or_else(|| row.metadata(field))
 }
 
@@ -168,7 +168,7 @@ fn default_of(field: &str) -> Option<&'static Scalar> {
 }
 
 /// `===`.
-fn is_same(one: &Scalar, other: &Scalar) -> bool {
+fn strict_eq(one: &Scalar, other: &Scalar) -> bool {
     match (one, other) {
         (Scalar::Null, Scalar::Null) => true,
         (Scalar::Bool(one), Scalar::Bool(other)) => one == other,
@@ -232,17 +232,17 @@ fn text_number(text: &str) -> Option<f64> {
 }
 
 /// Sorts and keeps the order of equals. The standard library's sort may panic where `<` is no order, as among mixed types.
-fn merge_sorted(mut rows: Vec<Row>, is_behind: &impl Fn(&Row, &Row) -> bool) -> Vec<Row> {
+fn merge_sorted(mut rows: Vec<Row>, is_after: &impl Fn(&Row, &Row) -> bool) -> Vec<Row> {
     if rows.len() < 2 {
         return rows;
     }
     let right = rows.split_off(rows.len() / 2);
-    let left = merge_sorted(rows, is_behind);
-    let right = merge_sorted(right, is_behind);
+    let left = merge_sorted(rows, is_after);
+    let right = merge_sorted(right, is_after);
     let mut merged = Vec::with_capacity(left.len().saturating_add(right.len()));
     let (mut left, mut right) = (left.into_iter().peekable(), right.into_iter().peekable());
     while let (Some(one), Some(other)) = (left.peek(), right.peek()) {
-        let next = if is_behind(one, other) { right.next() } else { left.next() };
+        let next = if is_after(one, other) { right.next() } else { left.next() };
         merged.extend(next);
     }
     merged.extend(left);
@@ -363,9 +363,9 @@ mod tests {
             .collect();
         let sort = Sort::none().by("x", Order::Ascending).by("roomId", Order::Descending);
         sort.sort(&mut rows);
-        let mut there: Vec<_> = rows.iter().map(|row| row.room_id().to_owned()).collect();
-        there.sort();
-        there.dedup();
-        assert_eq!(there.len(), 500);
+        let mut room_ids: Vec<_> = rows.iter().map(|row| row.room_id().to_owned()).collect();
+        room_ids.sort();
+        room_ids.dedup();
+        assert_eq!(room_ids.len(), 500);
     }
 }

@@ -42,8 +42,8 @@ impl Driver for LocalDriver {
 
     async fn find_by_ids(&self, room_ids: &[String]) -> Result<BTreeMap<String, Row>, Error> {
         let rows = self.rows.lock();
-        let found = |id: &String| Some((id.clone(), rows.get(id)?.clone()));
-        Ok(room_ids.iter().filter_map(found).collect())
+        let lookup = |id: &String| Some((id.clone(), rows.get(id)?.clone()));
+        Ok(room_ids.iter().filter_map(lookup).collect())
     }
 
     async fn insert(&self, row: &Row) -> Result<bool, Error> {

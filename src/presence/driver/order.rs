@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 /// The writes of one driver.
 #[derive(Debug, Default)]
-pub(super) struct Order {
+pub(super) struct WriteOrder {
     state: Mutex<State>,
     ended: Notify,
 }
@@ -19,23 +19,23 @@ pub(super) struct Order {
 struct State {
     last: u64,
     /// Writes under way, with their rooms; an empty name for those of many rooms.
-    open: BTreeMap<u64, String>,
+    in_flight: BTreeMap<u64, String>,
 }
 
 /// A write under way; dropped, it is over.
 #[derive(Debug)]
 pub(super) struct WriteGuard<'a> {
-    order: &'a Order,
+    order: &'a WriteOrder,
     number: u64,
 }
 
-impl Order {
+impl WriteOrder {
     /// Begins a write of a module.
     pub(super) fn begin(&self, room_id: &str) -> WriteGuard<'_> {
         let mut state = self.state.lock();
         state.last = state.last.saturating_add(1);
         let number = state.last;
-        state.open.insert(number, room_id.to_owned());
+        state.in_flight.insert(number, room_id.to_owned());
         WriteGuard { order: self, number }
     }
 
@@ -47,7 +47,7 @@ impl Order {
             let mut ended = std::pin::pin!(ended);
             // From here on no end is missed.
             ended.as_mut().enable();
-            let first = self.state.lock().open.keys().next().copied();
+            let first = self.state.lock().in_flight.keys().next().copied();
             if first.is_none_or(|first| first > before) {
                 return;
             }
@@ -58,7 +58,7 @@ impl Order {
 
 impl WriteGuard<'_> {
     /// Waits until no earlier write of this room is under way.
-    pub(super) async fn is_first(&self) {
+    pub(super) async fn wait_for_earlier(&self) {
         loop {
             let ended = self.order.ended.notified();
             let mut ended = std::pin::pin!(ended);
@@ -72,16 +72,16 @@ impl WriteGuard<'_> {
 
     fn has_earlier(&self) -> bool {
         let state = self.order.state.lock();
-        let Some(room_id) = state.open.get(&self.number) else {
+        let Some(room_id) = state.in_flight.get(&self.number) else {
             return false;
         };
-        state.open.range(..self.number).any(|(_, other)| other == room_id)
+        state.in_flight.range(..self.number).any(|(_, other)| other == room_id)
     }
 }
 
 impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
-        self.order.state.lock().open.remove(&self.number);
+        self.order.state.lock().in_flight.remove(&self.number);
         self.order.ended.notify_waiters();
     }
 }

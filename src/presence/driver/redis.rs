@@ -15,7 +15,7 @@ use crate::command::Reply;
 use crate::presence::{self, Presence};
 
 /// How many rows one command removes.
-const TOGETHER_MAX: usize = 500;
+const BATCH_LEN_MAX: usize = 500;
 
 /// A driver over the commands of a presence: with a `RedisPresence`, rows in a Redis that processes with Colyseus' own
 /// driver can share. Cheap to clone.
@@ -38,10 +38,10 @@ impl RedisDriver {
     async fn rows(&self, conditions: &Conditions) -> Result<Vec<Row>, Error> {
         let pairs = self.presence.hgetall(ROOMS_KEY).await?;
         // Not every text must be read to know that it is not meant.
-        let name = conditions.name_as_written();
+        let name = conditions.name_needle();
         let name = name.as_deref().map(memchr::memmem::Finder::new);
-        let may_be = |json: &Bytes| name.as_ref().is_none_or(|name| name.find(json).is_some());
-        let texts = pairs.into_iter().map(|(_, json)| json).filter(may_be);
+        let may_match = |json: &Bytes| name.as_ref().is_none_or(|name| name.find(json).is_some());
+        let texts = pairs.into_iter().map(|(_, json)| json).filter(may_match);
         let rows = texts.filter_map(|json| Row::parse(json).ok());
         Ok(rows.filter(|row| conditions.matches(row)).collect())
     }
@@ -51,7 +51,11 @@ impl RedisDriver {
     }
 
     /// Asks a command on the rows.
-    async fn ask(&self, name: &str, words: impl Iterator<Item = Bytes>) -> Result<Reply, Error> {
+    async fn hash_command(
+        &self,
+        name: &str,
+        words: impl Iterator<Item = Bytes>,
+    ) -> Result<Reply, Error> {
         let head = [name, ROOMS_KEY].map(|word| Bytes::copy_from_slice(word.as_bytes()));
         let reply = self.presence.command(head.into_iter().chain(words).collect()).await?;
         if let Reply::Error(error) = reply {
@@ -61,7 +65,7 @@ impl RedisDriver {
     }
 
     async fn count(&self, name: &str, words: impl Iterator<Item = Bytes>) -> Result<i64, Error> {
-        let reply = self.ask(name, words).await?;
+        let reply = self.hash_command(name, words).await?;
         if let Reply::Integer(count) = reply { Ok(count) } else { Err(unexpected(name, &reply)) }
     }
 }
@@ -87,21 +91,21 @@ impl Driver for RedisDriver {
     }
 
     async fn find_by_ids(&self, room_ids: &[String]) -> Result<BTreeMap<String, Row>, Error> {
-        let mut found = BTreeMap::new();
-        for some in room_ids.chunks(TOGETHER_MAX) {
-            let reply = self.ask("HMGET", some.iter().map(|id| word(id))).await?;
+        let mut rows = BTreeMap::new();
+        for chunk in room_ids.chunks(BATCH_LEN_MAX) {
+            let reply = self.hash_command("HMGET", chunk.iter().map(|id| word(id))).await?;
             let Reply::Array(values) = reply else {
                 return Err(unexpected("HMGET", &reply));
             };
-            for (id, value) in some.iter().zip(values) {
+            for (id, value) in chunk.iter().zip(values) {
                 if let Reply::Bulk(json) = value
                     && let Ok(row) = Row::parse(json)
                 {
-                    found.insert(id.clone(), row);
+                    rows.insert(id.clone(), row);
                 }
             }
         }
-        Ok(found)
+        Ok(rows)
     }
 
     async fn insert(&self, row: &Row) -> Result<bool, Error> {
@@ -111,7 +115,7 @@ impl Driver for RedisDriver {
             Err(error) if error.effect_is_none() => Err(error),
             // It may be there, and it may be this one.
             Err(error) => match self.row(row.room_id()).await {
-                Ok(Some(there)) => Ok(there == *row),
+                Ok(Some(stored)) => Ok(stored == *row),
                 Ok(None) | Err(_) => Err(error),
             },
         }
@@ -143,8 +147,8 @@ impl Driver for RedisDriver {
     async fn cleanup(&self, process_id: &str) -> Result<usize, Error> {
         let rows = self.rows(&Conditions::none().and("processId", process_id)).await?;
         let mut removed = 0usize;
-        for some in rows.chunks(TOGETHER_MAX) {
-            let count = self.count("HDEL", some.iter().map(|row| word(row.room_id()))).await?;
+        for chunk in rows.chunks(BATCH_LEN_MAX) {
+            let count = self.count("HDEL", chunk.iter().map(|row| word(row.room_id()))).await?;
             removed = removed.saturating_add(usize::try_from(count).unwrap_or(0));
         }
         Ok(removed)

@@ -51,12 +51,12 @@ impl Row {
         let json = json.into();
         let no_listing = |error: &dyn fmt::Display| Error::NoListing(error.to_string());
         let text = std::str::from_utf8(&json).map_err(|error| no_listing(&error))?;
-        let parsed = serde_json::from_str::<Parsed>(text);
+        let parsed = serde_json::from_str::<RowFields>(text);
         // JavaScript writes halves of characters, as `\ud83d`, that no text in Rust can hold.
         let parsed = parsed.or_else(|error| {
-            with_whole_characters(text).map_or(Err(error), |text| serde_json::from_str(&text))
+            replace_lone_surrogates(text).map_or(Err(error), |text| serde_json::from_str(&text))
         });
-        let Parsed { fields, metadata } = parsed.map_err(|error| no_listing(&error))?;
+        let RowFields { fields, metadata } = parsed.map_err(|error| no_listing(&error))?;
         let row = Self(Arc::new(Inner { json, fields, metadata }));
         match row.field("roomId") {
             Some(Scalar::Text(_)) => Ok(row),
@@ -116,9 +116,9 @@ impl Row {
     }
 
     /// A Bloom filter of the texts in its fields and its metadata.
-    pub(super) fn marks(&self) -> u128 {
+    pub(super) fn bloom(&self) -> u128 {
         let values = self.0.fields.iter().chain(&self.0.metadata);
-        values.fold(0, |marks, (_, value)| marks | value.marks())
+        values.fold(0, |bits, (_, value)| bits | value.bloom())
     }
 
     /// The listing with other fields: those of `set` are set, to those of `increment` is added, what is no number counting
@@ -137,9 +137,9 @@ impl Row {
         for (field, value) in set {
             fields.insert(field.clone(), to_raw_value(value).map_err(no_listing)?);
         }
-        for (field, more) in increment {
+        for (field, delta) in increment {
             let old = fields.get(field).and_then(|old| old.get().parse::<f64>().ok());
-            let sum = old.unwrap_or(0.0) + more.as_f64().unwrap_or(0.0);
+            let sum = old.unwrap_or(0.0) + delta.as_f64().unwrap_or(0.0);
             fields.insert(field.clone(), to_raw_value(&number(sum)).map_err(no_listing)?);
         }
         Self::parse(serde_json::to_string(&fields).map_err(no_listing)?)
@@ -155,8 +155,8 @@ impl fmt::Debug for Row {
 /// A number as JavaScript writes it: without a point when it is whole.
 fn number(number: f64) -> Value {
     /// Up to here every whole number is one of JavaScript's.
-    const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
-    if number.fract() == 0.0 && number.abs() <= WHOLE_MAX {
+    const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
+    if number.fract() == 0.0 && number.abs() <= EXACT_INTEGER_MAX {
         #[expect(clippy::cast_possible_truncation, reason = "it is whole and fits")]
         return Value::from(number as i64);
     }
@@ -218,7 +218,7 @@ impl TryFrom<&Row> for Listing {
 
 impl Scalar {
     /// Two bits that depend on a text; none for any other value.
-    pub(super) fn marks(&self) -> u128 {
+    pub(super) fn bloom(&self) -> u128 {
         let Some(text) = self.text() else { return 0 };
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(text);
         1 << (hash % 128) | 1 << (hash / 128 % 128)
@@ -243,31 +243,31 @@ impl From<&Value> for Scalar {
 }
 
 /// What is read of a row.
-struct Parsed {
+struct RowFields {
     fields: Fields,
     metadata: Fields,
 }
 
-impl<'de> Deserialize<'de> for Parsed {
+impl<'de> Deserialize<'de> for RowFields {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        input.deserialize_map(ParsedVisitor)
+        input.deserialize_map(RowVisitor)
     }
 }
 
-struct ParsedVisitor;
+struct RowVisitor;
 
-impl<'de> Visitor<'de> for ParsedVisitor {
-    type Value = Parsed;
+impl<'de> Visitor<'de> for RowVisitor {
+    type Value = RowFields;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Parsed, A::Error> {
-        let mut parsed = Parsed { fields: Vec::new(), metadata: Vec::new() };
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<RowFields, A::Error> {
+        let mut parsed = RowFields { fields: Vec::new(), metadata: Vec::new() };
         while let Some(name) = map.next_key::<Box<str>>()? {
             let value = if *name == *"metadata" {
-                let Outer { value, fields } = map.next_value()?;
+                let ShallowValue { value, fields } = map.next_value()?;
                 parsed.metadata = fields;
                 value
             } else {
@@ -293,12 +293,12 @@ impl<'de> Deserialize<'de> for Scalar {
 }
 
 /// A value, and its fields if it is an object.
-struct Outer {
+struct ShallowValue {
     value: Scalar,
     fields: Fields,
 }
 
-impl<'de> Deserialize<'de> for Outer {
+impl<'de> Deserialize<'de> for ShallowValue {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
         input.deserialize_any(ScalarVisitor { wants_fields: true })
     }
@@ -308,49 +308,49 @@ struct ScalarVisitor {
     wants_fields: bool,
 }
 
-const fn bare(value: Scalar) -> Outer {
-    Outer { value, fields: Vec::new() }
+const fn leaf(value: Scalar) -> ShallowValue {
+    ShallowValue { value, fields: Vec::new() }
 }
 
 impl<'de> Visitor<'de> for ScalarVisitor {
-    type Value = Outer;
+    type Value = ShallowValue;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("a value")
     }
 
-    fn visit_unit<E>(self) -> Result<Outer, E> {
-        Ok(bare(Scalar::Null))
+    fn visit_unit<E>(self) -> Result<ShallowValue, E> {
+        Ok(leaf(Scalar::Null))
     }
 
-    fn visit_bool<E>(self, value: bool) -> Result<Outer, E> {
-        Ok(bare(Scalar::Bool(value)))
-    }
-
-    #[expect(clippy::cast_precision_loss, reason = "JavaScript's numbers are doubles")]
-    fn visit_i64<E>(self, value: i64) -> Result<Outer, E> {
-        Ok(bare(Scalar::Number(value as f64)))
+    fn visit_bool<E>(self, value: bool) -> Result<ShallowValue, E> {
+        Ok(leaf(Scalar::Bool(value)))
     }
 
     #[expect(clippy::cast_precision_loss, reason = "JavaScript's numbers are doubles")]
-    fn visit_u64<E>(self, value: u64) -> Result<Outer, E> {
-        Ok(bare(Scalar::Number(value as f64)))
+    fn visit_i64<E>(self, value: i64) -> Result<ShallowValue, E> {
+        Ok(leaf(Scalar::Number(value as f64)))
     }
 
-    fn visit_f64<E>(self, value: f64) -> Result<Outer, E> {
-        Ok(bare(Scalar::Number(value)))
+    #[expect(clippy::cast_precision_loss, reason = "JavaScript's numbers are doubles")]
+    fn visit_u64<E>(self, value: u64) -> Result<ShallowValue, E> {
+        Ok(leaf(Scalar::Number(value as f64)))
     }
 
-    fn visit_str<E>(self, value: &str) -> Result<Outer, E> {
-        Ok(bare(Scalar::Text(value.into())))
+    fn visit_f64<E>(self, value: f64) -> Result<ShallowValue, E> {
+        Ok(leaf(Scalar::Number(value)))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Outer, A::Error> {
+    fn visit_str<E>(self, value: &str) -> Result<ShallowValue, E> {
+        Ok(leaf(Scalar::Text(value.into())))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<ShallowValue, A::Error> {
         while items.next_element::<IgnoredAny>()?.is_some() {}
-        Ok(bare(Scalar::Array))
+        Ok(leaf(Scalar::Array))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Outer, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<ShallowValue, A::Error> {
         let mut fields = Vec::new();
         if self.wants_fields {
             while let Some((name, value)) = map.next_entry()? {
@@ -359,28 +359,28 @@ impl<'de> Visitor<'de> for ScalarVisitor {
         } else {
             while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
         }
-        Ok(Outer { value: Scalar::Object, fields })
+        Ok(ShallowValue { value: Scalar::Object, fields })
     }
 }
 
 /// The text with U+FFFD for each escape that is half of a character; none if there is no such escape.
-fn with_whole_characters(text: &str) -> Option<String> {
+fn replace_lone_surrogates(text: &str) -> Option<String> {
     let unit = |at: usize| {
         let escape = text.get(at..at.checked_add(6)?)?;
         let digits = escape.strip_prefix("\\u")?;
         u16::from_str_radix(digits, 16).ok()
     };
-    let (mut whole, mut at, mut copied) = (String::new(), 0usize, 0usize);
-    while let Some(found) = text.get(at..).and_then(|rest| rest.find('\\')) {
-        at = at.saturating_add(found);
+    let (mut repaired, mut at, mut copied) = (String::new(), 0usize, 0usize);
+    while let Some(offset) = text.get(at..).and_then(|rest| rest.find('\\')) {
+        at = at.saturating_add(offset);
         let is_low = |unit: u16| (0xdc00..0xe000).contains(&unit);
         at = match unit(at) {
             Some(0xd800..0xdc00) if unit(at.saturating_add(6)).is_some_and(is_low) => {
                 at.saturating_add(12)
             }
             Some(0xd800..0xe000) => {
-                whole.push_str(text.get(copied..at)?);
-                whole.push_str("\\ufffd");
+                repaired.push_str(text.get(copied..at)?);
+                repaired.push_str("\\ufffd");
                 copied = at.saturating_add(6);
                 copied
             }
@@ -390,8 +390,8 @@ fn with_whole_characters(text: &str) -> Option<String> {
     if copied == 0 {
         return None;
     }
-    whole.push_str(text.get(copied..)?);
-    Some(whole)
+    repaired.push_str(text.get(copied..)?);
+    Some(repaired)
 }
 
 #[cfg(test)]
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_listing_is_refused() {
+    fn invalid_listings_are_rejected() {
         for json in ["", "5", "[]", "{}", r#"{"roomId":5}"#, r#"{"roomId":"a""#, "\u{0}"] {
             assert!(matches!(Row::parse(json), Err(Error::NoListing(_))), "{json}");
         }
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_of_characters_do_not_hide_a_row() {
+    fn lone_surrogates_are_tolerated() {
         for (escaped, read) in [
             (r"cut \ud83d", "cut \u{fffd}"),
             (r"\ude00 cut", "\u{fffd} cut"),
@@ -441,14 +441,14 @@ mod tests {
     }
 
     #[test]
-    fn a_deep_value_is_passed_over() {
+    fn deeply_nested_value_is_skipped() {
         let deep = format!("{}{}", "[".repeat(10_000), "]".repeat(10_000));
         let row = Row::parse(format!(r#"{{"roomId":"r","metadata":{{"deep":{deep}}}}}"#)).unwrap();
         assert_eq!(row.metadata("deep"), Some(&Scalar::Array));
     }
 
     #[test]
-    fn a_change_keeps_what_it_does_not_name() {
+    fn change_preserves_other_fields() {
         let row =
             Row::parse(r#"{"roomId":"r","clients":1,"odd":{"z":1.50,"a":2},"x":"t"}"#).unwrap();
         let object = |json: &str| serde_json::from_str::<Map<String, Value>>(json).unwrap();

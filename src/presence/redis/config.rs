@@ -114,7 +114,7 @@ impl RedisConfig {
             Some(certificates) => builder.certs(certificates),
             None => builder,
         };
-        builder.build().map(Some).map_err(|error| unusable("servers", &error))
+        builder.build().map(Some).map_err(|error| invalid_setting("servers", &error))
     }
 
     fn client(&self, address: &str) -> Result<Client, Error> {
@@ -123,11 +123,12 @@ impl RedisConfig {
             Some(certificates) => Client::build_with_tls(info, certificates),
             None => Client::open(info),
         };
-        client.map_err(|error| unusable("root_certificate", &error))
+        client.map_err(|error| invalid_setting("root_certificate", &error))
     }
 
     fn info(&self, address: &str) -> Result<ConnectionInfo, Error> {
-        let info = address.into_connection_info().map_err(|error| unusable("servers", &error))?;
+        let info =
+            address.into_connection_info().map_err(|error| invalid_setting("servers", &error))?;
         let mut settings = info.redis_settings().clone();
         if let Some(username) = &self.username {
             settings = settings.set_username(username);
@@ -150,7 +151,7 @@ impl RedisConfig {
     }
 }
 
-fn unusable(key: &str, error: &RedisError) -> Error {
+fn invalid_setting(key: &str, error: &RedisError) -> Error {
     Error::Setting { text: format!("{key}: {error}") }
 }
 
@@ -159,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_with_tls_works_in_a_program_that_names_no_cryptography() {
+    fn tls_url_installs_a_crypto_provider() {
         assert!(RedisConfig::at("rediss://127.0.0.1:1").clients().is_ok());
         assert!(provider::is_installed());
     }

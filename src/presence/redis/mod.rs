@@ -5,8 +5,8 @@
 //! is idempotent.
 
 mod config;
-mod courier;
 mod link;
+mod pubsub_link;
 mod value;
 
 use std::fmt;
@@ -17,13 +17,13 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 pub use self::config::RedisConfig;
-use self::courier::Courier;
 use self::link::Link;
+use self::pubsub_link::PubSubLink;
 use self::value::Outcome;
-use super::asked::is_repeatable;
+use super::budget::RetryBudget;
 use super::listeners::Listeners;
-use super::patience::Patience;
-use super::reading::Answer;
+use super::request::is_idempotent;
+use super::typed_reply::TypedReply;
 use super::{Asked, Error, Presence, Subscription};
 use crate::command::Reply;
 use crate::pubsub::{self, PubSub};
@@ -48,7 +48,7 @@ pub struct RedisPresence(Arc<Inner>);
 
 struct Inner {
     link: Link,
-    patience: Duration,
+    retry_timeout: Duration,
     listeners: Arc<Listeners>,
 }
 
@@ -59,8 +59,8 @@ impl fmt::Debug for RedisPresence {
 }
 
 /// Whether one of them must not be done twice, so that its connection is to be known to live.
-fn must_live(asked: &[&Asked]) -> bool {
-    !asked.iter().all(|asked| asked.commands.iter().all(|words| is_repeatable(words)))
+fn needs_live_link(calls: &[&Asked]) -> bool {
+    !calls.iter().all(|call| call.commands.iter().all(|words| is_idempotent(words)))
 }
 
 impl RedisPresence {
@@ -70,52 +70,60 @@ impl RedisPresence {
     /// [`Error::Setting`] when an address, a certificate or a database cannot be used.
     pub fn open(config: &RedisConfig) -> Result<Self, Error> {
         let pubsub = PubSub::local(pubsub::Config::default());
-        let courier = Courier::start(config, pubsub.clone())?;
-        let listeners = Listeners::new(pubsub, config.subscription, Box::new(courier));
-        let inner = Inner { link: Link::new(config)?, patience: config.patience, listeners };
+        let pubsub_link = PubSubLink::start(config, pubsub.clone())?;
+        let listeners = Listeners::new(pubsub, config.subscription, Box::new(pubsub_link));
+        let inner = Inner { link: Link::new(config)?, retry_timeout: config.patience, listeners };
         Ok(Self(Arc::new(inner)))
     }
 
-    fn is_open(&self) -> Result<(), Error> {
-        if self.0.listeners.is_shut() { Err(Error::ShutDown) } else { Ok(()) }
+    fn ensure_open(&self) -> Result<(), Error> {
+        if self.0.listeners.is_closed() { Err(Error::ShutDown) } else { Ok(()) }
     }
 
     /// Sends what is asked, once.
-    async fn send(&self, asked: &[&Asked]) -> Vec<Outcome> {
-        let (number, wire) = match self.0.link.wire(must_live(asked)).await {
+    async fn send(&self, calls: &[&Asked]) -> Vec<Outcome> {
+        let (generation, wire) = match self.0.link.connection(needs_live_link(calls)).await {
             Ok(wire) => wire,
             Err(error) => {
                 let text = format!("TRYAGAIN the server cannot be reached: {error}");
-                return asked.iter().map(|_| Outcome::Later(text.clone())).collect();
+                return calls.iter().map(|_| Outcome::Retry(text.clone())).collect();
             }
         };
-        let outcomes = wire.send_all(asked).await;
+        let outcomes = wire.send_all(calls).await;
         if outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unknown(_))) {
-            self.0.link.broken(number).await;
+            self.0.link.discard(generation).await;
         } else {
-            self.0.link.replied(number).await;
+            self.0.link.record_reply(generation).await;
         }
         outcomes
     }
 
-    async fn ask(&self, asked: &[Asked], patience: &mut Patience) -> Vec<Result<Reply, Error>> {
-        let mut answers: Vec<Option<Result<Reply, Error>>> = asked.iter().map(|_| None).collect();
+    async fn execute_with_retry(
+        &self,
+        calls: &[Asked],
+        budget: &mut RetryBudget,
+    ) -> Vec<Result<Reply, Error>> {
+        let mut answers: Vec<Option<Result<Reply, Error>>> = calls.iter().map(|_| None).collect();
         loop {
-            let open = |(place, answer): (usize, &Option<_>)| answer.is_none().then_some(place);
-            let places: Vec<usize> = (0..).zip(&answers).filter_map(open).collect();
-            let open: Vec<&Asked> = places.iter().filter_map(|place| asked.get(*place)).collect();
-            let outcomes = patience.watch(self.send(&open)).await;
+            let pending_index =
+                |(index, answer): (usize, &Option<_>)| answer.is_none().then_some(index);
+            let indices: Vec<usize> = (0..).zip(&answers).filter_map(pending_index).collect();
+            let pending: Vec<&Asked> =
+                indices.iter().filter_map(|index| calls.get(*index)).collect();
+            let outcomes = budget.charge(self.send(&pending)).await;
             let is_done = outcomes.iter().all(|outcome| matches!(outcome, Outcome::Replied(_)));
-            let is_last = is_done || !patience.again().await;
-            for ((place, asked), outcome) in places.iter().zip(open).zip(outcomes) {
+            let is_last = is_done || !budget.back_off().await;
+            for ((index, call), outcome) in indices.iter().zip(pending).zip(outcomes) {
                 let (may_repeat, answer) = match outcome {
                     Outcome::Replied(reply) => (false, Ok(reply)),
-                    Outcome::Later(text) => {
-                        (true, Err(Error::Unavailable { text, waited: patience.spent() }))
+                    Outcome::Retry(text) => {
+                        (true, Err(Error::Unavailable { text, waited: budget.spent() }))
                     }
-                    Outcome::Unknown(text) => (!must_live(&[asked]), Err(Error::Unknown { text })),
+                    Outcome::Unknown(text) => {
+                        (!needs_live_link(&[call]), Err(Error::Unknown { text }))
+                    }
                 };
-                if let Some(slot) = answers.get_mut(*place).filter(|_| is_last || !may_repeat) {
+                if let Some(slot) = answers.get_mut(*index).filter(|_| is_last || !may_repeat) {
                     *slot = Some(answer);
                 }
             }
@@ -128,37 +136,38 @@ impl RedisPresence {
 
 #[async_trait]
 impl Presence for RedisPresence {
-    async fn execute(&self, asked: Vec<Asked>) -> Vec<Result<Reply, Error>> {
-        self.execute_after(Duration::ZERO, asked).await
+    async fn execute(&self, calls: Vec<Asked>) -> Vec<Result<Reply, Error>> {
+        self.execute_after(Duration::ZERO, calls).await
     }
 
     async fn execute_after(
         &self,
         waited: Duration,
-        asked: Vec<Asked>,
+        calls: Vec<Asked>,
     ) -> Vec<Result<Reply, Error>> {
-        if let Err(error) = self.is_open() {
-            return asked.iter().map(|_| Err(error.clone())).collect();
+        if let Err(error) = self.ensure_open() {
+            return calls.iter().map(|_| Err(error.clone())).collect();
         }
-        self.ask(&asked, &mut Patience::after(waited, self.0.patience)).await
+        self.execute_with_retry(&calls, &mut RetryBudget::with_spent(waited, self.0.retry_timeout))
+            .await
     }
 
     async fn wait(&self, words: Vec<Bytes>) -> Result<Reply, Error> {
-        self.is_open()?;
-        let mut patience = Patience::new(self.0.patience);
-        let asked = Asked::one(words);
+        self.ensure_open()?;
+        let mut budget = RetryBudget::new(self.0.retry_timeout);
+        let call = Asked::one(words);
         loop {
-            let outcome = match patience.watch(self.0.link.own()).await {
-                Ok(wire) => wire.send_all(&[&asked]).await.pop(),
+            let outcome = match budget.charge(self.0.link.dedicated()).await {
+                Ok(wire) => wire.send_all(&[&call]).await.pop(),
                 Err(error) => {
-                    Some(Outcome::Later(format!("TRYAGAIN the server cannot be reached: {error}")))
+                    Some(Outcome::Retry(format!("TRYAGAIN the server cannot be reached: {error}")))
                 }
             };
             match outcome {
                 Some(Outcome::Replied(reply)) => return Ok(reply),
-                Some(Outcome::Later(text)) => {
-                    if !patience.again().await {
-                        return Err(Error::Unavailable { text, waited: patience.spent() });
+                Some(Outcome::Retry(text)) => {
+                    if !budget.back_off().await {
+                        return Err(Error::Unavailable { text, waited: budget.spent() });
                     }
                 }
                 Some(Outcome::Unknown(text)) => return Err(Error::Unknown { text }),
@@ -172,7 +181,7 @@ impl Presence for RedisPresence {
     }
 
     async fn unsubscribe(&self, topic: &str) -> Result<(), Error> {
-        self.is_open()?;
+        self.ensure_open()?;
         self.0.listeners.unsubscribe(topic);
         Ok(())
     }
@@ -181,23 +190,23 @@ impl Presence for RedisPresence {
         let topic = Bytes::copy_from_slice(topic.as_bytes());
         let reply = self.command(vec![Bytes::from_static(b"PUBLISH"), topic, payload]).await?;
         // How many received it is not asked for.
-        Answer::new("PUBLISH", reply)?.number().map(drop)
+        TypedReply::new("PUBLISH", reply)?.number().map(drop)
     }
 
     async fn channels(&self, pattern: &str) -> Result<Vec<String>, Error> {
         let pattern = Bytes::copy_from_slice(pattern.as_bytes());
         let words = vec![Bytes::from_static(b"PUBSUB"), Bytes::from_static(b"CHANNELS"), pattern];
-        let channels = Answer::new("PUBSUB", self.command(words).await?)?.values()?;
-        let mut names: Vec<String> = channels.iter().map(super::reading::text).collect();
+        let channels = TypedReply::new("PUBSUB", self.command(words).await?)?.values()?;
+        let mut names: Vec<String> = channels.iter().map(super::typed_reply::text).collect();
         names.sort_unstable();
         Ok(names)
     }
 
-    fn set_max_listeners(&self, most: usize) {
-        self.0.listeners.set_most(most);
+    fn set_max_listeners(&self, limit: usize) {
+        self.0.listeners.set_max_listeners(limit);
     }
 
     async fn shutdown(&self) {
-        self.0.listeners.shut();
+        self.0.listeners.close();
     }
 }

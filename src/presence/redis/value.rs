@@ -8,7 +8,7 @@ use redis::{Cmd, ErrorKind, Pipeline, RedisError, ServerError, Value};
 use crate::command::{Error, Reply};
 
 /// The codes of refusals that pass by themselves; the command was not done.
-const PASSING: &[&str] = &["LOADING", "CLUSTERDOWN", "TRYAGAIN", "MASTERDOWN"];
+const TRANSIENT_CODES: &[&str] = &["LOADING", "CLUSTERDOWN", "TRYAGAIN", "MASTERDOWN"];
 
 /// What became of a command that was sent.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(super) enum Outcome {
     /// It has its reply, a refusal perhaps.
     Replied(Reply),
     /// Surely not done, and may be if it is asked again.
-    Later(String),
+    Retry(String),
     /// The outcome is unknown: the connection broke, or the reply did not come.
     Unknown(String),
 }
@@ -36,8 +36,8 @@ impl Outcome {
             },
         };
         let code = text.split(' ').next().unwrap_or_default();
-        if PASSING.contains(&code) {
-            return Self::Later(text);
+        if TRANSIENT_CODES.contains(&code) {
+            return Self::Retry(text);
         }
         Self::Replied(Error::Text(text.into()).into())
     }

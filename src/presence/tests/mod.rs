@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 
-use super::asked::Parsed;
+use super::budget::RetryBudget;
 use super::driver::{ClusterDriver, Driver, Row};
-use super::patience::Patience;
+use super::request::ParsedRequest;
 use super::{Asked, ClusterPresence, Config, Error, LocalPresence, Presence, Queue, Subscription};
 use crate::command::{Command, Reply};
 use crate::host::Place;
@@ -20,15 +20,15 @@ use crate::node::{self, Node, Parts};
 use crate::time::{Clock, Timestamp};
 use crate::transport::{MemoryNetwork, Secret, Socket};
 
-async fn soon<T>(work: impl Future<Output = T>) -> T {
+async fn in_time<T>(work: impl Future<Output = T>) -> T {
     timeout(Duration::from_secs(30), work).await.expect("it takes too long")
 }
 
 async fn payload(subscription: &Subscription) -> Option<Bytes> {
-    soon(subscription.next()).await.and_then(super::Delivery::payload)
+    in_time(subscription.next()).await.and_then(super::Delivery::payload)
 }
 
-async fn alone() -> ClusterPresence {
+async fn single_node() -> ClusterPresence {
     let mut config = node::Config::default();
     config.node.listen = ([127, 0, 0, 1], 0).into();
     ClusterPresence::new(Node::start(config).await.unwrap())
@@ -39,7 +39,7 @@ fn both(cluster: ClusterPresence) -> [Arc<dyn Presence>; 2] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_of_one_process_expires_by_its_clock() {
+async fn local_keys_expire_by_the_given_clock() {
     let presence = LocalPresence::new(Clock::simulated(Timestamp::from_millis(1_000_000)));
     presence.setex("k", "v".into(), 2).await.unwrap();
     assert_eq!(presence.hincrbyex("h", "f", 2, 1).await, Ok(2));
@@ -50,14 +50,14 @@ async fn a_key_of_one_process_expires_by_its_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wall_clock_that_is_set_moves_no_key_that_expires_after_some_time() {
-    let off = Arc::new(AtomicU64::new(0));
-    let (right, read) = (Clock::simulated(Timestamp::from_millis(1_000_000)), Arc::clone(&off));
+async fn wall_clock_jump_does_not_affect_relative_expiry() {
+    let offset = Arc::new(AtomicU64::new(0));
+    let (right, read) = (Clock::simulated(Timestamp::from_millis(1_000_000)), Arc::clone(&offset));
     let wall =
         move || right.now().saturating_add(Duration::from_millis(read.load(Ordering::Relaxed)));
     let presence = LocalPresence::new(Clock::new(wall));
     presence.setex("k", "v".into(), 2).await.unwrap();
-    off.store(8 * 3_600_000, Ordering::Relaxed);
+    offset.store(8 * 3_600_000, Ordering::Relaxed);
     tokio::time::advance(Duration::from_millis(1_500)).await;
     assert!(presence.exists("k").await.unwrap());
     tokio::time::advance(Duration::from_millis(500)).await;
@@ -65,7 +65,7 @@ async fn a_wall_clock_that_is_set_moves_no_key_that_expires_after_some_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_ends_with_its_time_or_its_caller_and_leaves_no_place() {
+async fn timed_out_or_cancelled_wait_is_removed() {
     let presence = LocalPresence::new(Clock::simulated(Timestamp::from_millis(1_000_000)));
     assert_eq!(presence.brpop(&["l"], Some(Duration::from_millis(50))).await, Ok(None));
     assert!(timeout(Duration::from_millis(50), presence.brpop(&["l"], None)).await.is_err());
@@ -74,16 +74,16 @@ async fn a_wait_ends_with_its_time_or_its_caller_and_leaves_no_place() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn time_in_which_the_process_was_stopped_costs_no_patience() {
-    let mut patience = Patience::new(Duration::from_secs(2));
-    patience.watch(tokio::time::advance(Duration::from_secs(60))).await;
-    assert!(patience.spent() <= Duration::from_millis(500), "{:?}", patience.spent());
-    assert!(patience.again().await, "a stall is no reason to give up");
-    let begun = Instant::now();
-    assert_eq!(patience.bound(std::future::pending::<()>()).await, None);
-    assert!(begun.elapsed() < Duration::from_secs(2) && !patience.again().await);
-    patience.watch(tokio::time::sleep(Duration::from_secs(60))).await;
-    assert!(patience.spent() >= Duration::from_secs(60), "time in which it ran does count");
+async fn stall_does_not_consume_the_retry_budget() {
+    let mut budget = RetryBudget::new(Duration::from_secs(2));
+    budget.charge(tokio::time::advance(Duration::from_secs(60))).await;
+    assert!(budget.spent() <= Duration::from_millis(500), "{:?}", budget.spent());
+    assert!(budget.back_off().await, "a stall is no reason to give up");
+    let started = Instant::now();
+    assert_eq!(budget.timeout(std::future::pending::<()>()).await, None);
+    assert!(started.elapsed() < Duration::from_secs(2) && !budget.back_off().await);
+    budget.charge(tokio::time::sleep(Duration::from_secs(60))).await;
+    assert!(budget.spent() >= Duration::from_secs(60), "time in which it ran does count");
 }
 
 /// One of two nodes, once the other is cut off.
@@ -102,13 +102,13 @@ async fn without_a_majority(network: &MemoryNetwork) -> (Node, Node) {
         Node::assemble(config, parts).await.unwrap()
     };
     let (one, two) = (start(1).await, start(2).await);
-    soon(async { tokio::join!(one.ready(), two.ready()) }).await;
+    in_time(async { tokio::join!(one.ready(), two.ready()) }).await;
     network.isolate(address(2));
     (one, two)
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_majority_each_call_fails_in_its_own_time_also_behind_others() {
+async fn queued_calls_keep_their_own_deadline_without_a_majority() {
     let network = MemoryNetwork::new(1);
     let (node, _other) = without_a_majority(&network).await;
     let presence: Arc<dyn Presence> = Arc::new(ClusterPresence::new(node.clone()));
@@ -137,15 +137,15 @@ async fn without_a_majority_each_call_fails_in_its_own_time_also_behind_others()
     while let Some(ended) = calls.join_next().await {
         let (name, is_error, took) = ended.unwrap();
         assert!(is_error, "{name}");
-        let (least, most) = (Duration::from_secs(8), Duration::from_secs(11));
-        assert!((least..most).contains(&took), "{name} took {took:?}");
+        let (min, max) = (Duration::from_secs(8), Duration::from_secs(11));
+        assert!((min..max).contains(&took), "{name} took {took:?}");
     }
 }
 
 #[test]
-fn only_what_leaves_the_same_behind_may_be_done_twice() {
+fn only_idempotent_commands_may_be_retried() {
     let words = |text: &str| text.split(' ').map(|word| word.to_owned().into()).collect::<Vec<_>>();
-    let parsed = |asked: &Asked| Parsed::new(asked, 64, |_| false).unwrap();
+    let parsed = |call: &Asked| ParsedRequest::new(call, 64, |_| false).unwrap();
     for (text, may_repeat) in [
         ("GET k", true),
         ("SET k v", true),
@@ -162,9 +162,9 @@ fn only_what_leaves_the_same_behind_may_be_done_twice() {
         ("RPOP k", false),
         ("SPOP k", false),
     ] {
-        assert_eq!(parsed(&Asked::one(words(text))).is_repeatable, may_repeat, "{text}");
+        assert_eq!(parsed(&Asked::one(words(text))).is_idempotent, may_repeat, "{text}");
         let both = Asked::transaction(vec![words("EXPIRE k 1"), words(text)]);
-        assert_eq!(parsed(&both).is_repeatable, may_repeat, "EXPIRE and {text}");
+        assert_eq!(parsed(&both).is_idempotent, may_repeat, "EXPIRE and {text}");
     }
     let refused =
         parsed(&Asked::transaction(vec![words("GET"), words("GET k"), words("EXPIRE k x")]));
@@ -174,83 +174,83 @@ fn only_what_leaves_the_same_behind_may_be_done_twice() {
     let is_error = |reply: &Reply| matches!(reply, Reply::Error(_));
     assert_eq!(replies.iter().map(is_error).collect::<Vec<_>>(), [true, false, true]);
     let long = Asked::one(vec!["SET".into(), "k".repeat(65).into(), "v".into()]);
-    assert!(Parsed::new(&long, 64, |_| false).unwrap_err().to_string().contains("65 bytes"));
+    assert!(ParsedRequest::new(&long, 64, |_| false).unwrap_err().to_string().contains("65 bytes"));
 }
 
 #[tokio::test]
-async fn subscriptions_are_told_what_follows_and_end_when_they_are_to() {
-    for presence in both(alone().await) {
-        let first = soon(presence.subscribe("t")).await.unwrap();
-        let second = soon(presence.subscribe("t")).await.unwrap();
-        let wide = presence.listen();
+async fn subscriptions_receive_until_unsubscribe_or_shutdown() {
+    for presence in both(single_node().await) {
+        let first = in_time(presence.subscribe("t")).await.unwrap();
+        let second = in_time(presence.subscribe("t")).await.unwrap();
+        let multi_topic = presence.listen();
         for topic in ["t", "u"] {
-            soon(wide.add(topic)).await.unwrap();
+            in_time(multi_topic.add(topic)).await.unwrap();
         }
-        assert_eq!(soon(presence.channels("*")).await.unwrap(), ["t", "u"]);
+        assert_eq!(in_time(presence.channels("*")).await.unwrap(), ["t", "u"]);
         presence.publish("t", "1".into()).await.unwrap();
         presence.publish("u", "2".into()).await.unwrap();
         presence.publish("t", "3".into()).await.unwrap();
         drop(second);
-        soon(presence.unsubscribe("t")).await.unwrap();
+        in_time(presence.unsubscribe("t")).await.unwrap();
         presence.publish("t", "4".into()).await.unwrap();
         presence.publish("u", "5".into()).await.unwrap();
         assert_eq!(
             [payload(&first).await, payload(&first).await],
             [Some("1".into()), Some("3".into())]
         );
-        assert_eq!(soon(first.next()).await, None);
+        assert_eq!(in_time(first.next()).await, None);
         for expected in ["1", "2", "3", "5"] {
-            assert_eq!(payload(&wide).await, Some(expected.into()));
+            assert_eq!(payload(&multi_topic).await, Some(expected.into()));
         }
-        assert_eq!(wide.topics(), ["u"]);
-        soon(presence.shutdown()).await;
-        assert_eq!(soon(wide.next()).await, None);
+        assert_eq!(multi_topic.topics(), ["u"]);
+        in_time(presence.shutdown()).await;
+        assert_eq!(in_time(multi_topic.next()).await, None);
         assert_eq!(presence.get("k").await, Err(Error::ShutDown));
-        assert_eq!(wide.add("v").await, Err(Error::ShutDown));
+        assert_eq!(multi_topic.add("v").await, Err(Error::ShutDown));
     }
 }
 
 #[tokio::test]
-async fn a_queue_keeps_the_order_of_calls_that_nobody_awaits() {
+async fn queue_keeps_the_order_of_unawaited_calls() {
     let (open, opened) = tokio::sync::oneshot::channel::<()>();
-    let presence: Arc<dyn Presence> = Arc::new(alone().await);
+    let presence: Arc<dyn Presence> = Arc::new(single_node().await);
     let (queue, work) = Queue::new(5_000, async move {
         opened.await.map_err(|_| Error::ShutDown)?;
         Ok(presence)
     });
     tokio::spawn(work);
-    let ask = |text: &str| {
+    let submit = |text: &str| {
         queue.submit(Asked::one(text.split(' ').map(|word| word.to_owned().into()).collect()))
     };
     let listen = queue.presence();
     let mut replies = Vec::new();
     for number in 0..1000 {
-        replies.push((ask(&format!("SET k {number}")), Reply::Ok));
-        replies.push((ask("GET k"), Reply::Bulk(number.to_string().into())));
+        replies.push((submit(&format!("SET k {number}")), Reply::Ok));
+        replies.push((submit("GET k"), Reply::Bulk(number.to_string().into())));
     }
     open.send(()).unwrap();
-    let news = soon(soon(listen).await.unwrap().subscribe("news")).await.unwrap();
-    let (set, published) = (ask("SET done 1"), queue.publish("news".into(), "done".into()));
+    let news = in_time(in_time(listen).await.unwrap().subscribe("news")).await.unwrap();
+    let (set, published) = (submit("SET done 1"), queue.publish("news".into(), "done".into()));
     for (reply, expected) in replies {
-        assert_eq!(soon(reply).await, Ok(expected));
+        assert_eq!(in_time(reply).await, Ok(expected));
     }
     assert_eq!(payload(&news).await, Some("done".into()));
-    assert_eq!(soon(set).await, Ok(Reply::Ok));
-    soon(published).await.unwrap();
+    assert_eq!(in_time(set).await, Ok(Reply::Ok));
+    in_time(published).await.unwrap();
     assert_eq!(
-        soon(queue.wait(vec!["BRPOP".into(), "l".into(), "0.01".into()])).await,
+        in_time(queue.wait(vec!["BRPOP".into(), "l".into(), "0.01".into()])).await,
         Ok(Reply::NilArray)
     );
     let mut refused =
-        (0..6_000).filter_map(|_| futures_util::FutureExt::now_or_never(ask("GET k")));
+        (0..6_000).filter_map(|_| futures_util::FutureExt::now_or_never(submit("GET k")));
     assert!(
         refused.next_back().is_some_and(|reply| reply == Err(Error::QueueFull { waiting: 5_000 }))
     );
 }
 
 #[tokio::test]
-async fn what_is_bound_is_bound_by_scope_or_by_pattern_alone() {
-    let presence = alone().await;
+async fn writes_are_bound_only_by_handle_or_pattern() {
+    let presence = single_node().await;
     let bind = vec![Bind { key: "room*".into(), to: BindTo::Node }];
     let config = Config { bind, ..Config::default() };
     let by_pattern = ClusterPresence::with(presence.node().clone(), &config).unwrap();

@@ -17,12 +17,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-pub(super) use self::track::Track;
+pub(super) use self::track::SequenceTracker;
 use self::wire::Source;
 pub use self::wire::UNRELIABLE_MAX;
 use super::hub::{Hub, State};
 use super::peers::peer_stream::PeerStream;
-use super::subscribers::deliver::Post;
+use super::subscribers::deliver::MessageRef;
 use super::{Error, Kind};
 use crate::transport::{Class, Datagram, Datagrams, Peer};
 
@@ -31,7 +31,7 @@ const BATCH_MAX: usize = 64;
 
 /// What has been sent to one peer.
 #[derive(Debug, Default)]
-pub(super) struct Sent {
+pub(super) struct SendCounters {
     /// The number of the next one.
     next: AtomicU64,
     unsent: AtomicU64,
@@ -56,9 +56,9 @@ pub struct UnreliableReport {
 
 impl UnreliableReport {
     pub(super) fn of(peer_stream: &PeerStream) -> Self {
-        let Sent { next, unsent } = &*peer_stream.datagrams;
+        let SendCounters { next, unsent } = &*peer_stream.datagrams;
         let unsent = unsent.load(Ordering::Relaxed);
-        let counts = peer_stream.track.counts;
+        let counts = peer_stream.tracker.counts;
         Self {
             sent: next.load(Ordering::Relaxed).saturating_sub(unsent),
             unsent,
@@ -74,7 +74,7 @@ impl UnreliableReport {
 struct Target {
     peer: Peer,
     peer_stream: u64,
-    sent: Arc<Sent>,
+    counters: Arc<SendCounters>,
 }
 
 impl Hub {
@@ -97,16 +97,16 @@ impl Hub {
         let position = self.positions.written();
         state.traffic.unreliable += 1;
         let targets = state.targets(kind, channel);
-        let post = Post { channel, payload: &payload, position };
+        let post = MessageRef { channel, payload: &payload, position };
         let reached = state.deliver(kind, post);
         drop(state);
         let Some(links) = &self.links else { return Ok(reached) };
-        for Target { peer, peer_stream, sent } in targets {
+        for Target { peer, peer_stream, counters } in targets {
             let source = Source { generation: links.generation, peer_stream };
-            let number = sent.next.fetch_add(1, Ordering::Relaxed);
+            let number = counters.next.fetch_add(1, Ordering::Relaxed);
             let body = wire::encode(source, number, position, kind, channel, &payload);
             if let Err(error) = links.transport.datagram(&peer, Class::Publish, body) {
-                sent.unsent.fetch_add(1, Ordering::Relaxed);
+                counters.unsent.fetch_add(1, Ordering::Relaxed);
                 tracing::trace!(address = %peer.address, "unreliable message: {error}");
             }
         }
@@ -127,7 +127,7 @@ impl Hub {
                 return;
             }
             let mut state = self.state();
-            batch.drain(..).for_each(|datagram| state.take_unreliable(datagram));
+            batch.drain(..).for_each(|datagram| state.receive_unreliable(datagram));
         }
     }
 }
@@ -143,27 +143,27 @@ impl State {
         let target = |(id, peer_stream): (&crate::ids::NodeId, &PeerStream)| Target {
             peer: Peer { id: Some(*id), address: peer_stream.address },
             peer_stream: peer_stream.number,
-            sent: Arc::clone(&peer_stream.datagrams),
+            counters: Arc::clone(&peer_stream.datagrams),
         };
         self.peer_streams.iter().filter(|(id, _)| !is_pruner(id)).map(target).collect()
     }
 
     /// Delivers what came from a peer, if nothing newer came before it.
-    fn take_unreliable(&mut self, datagram: Datagram) {
+    fn receive_unreliable(&mut self, datagram: Datagram) {
         let Datagram { remote, class, body } = datagram;
         // What a node sends that this one does not know as a member cannot be put in order.
         let Some(peer_stream) = self.peer_streams.get_mut(&remote.id) else { return };
         let message = Some(body).filter(|_| class == Class::Publish).and_then(wire::decode);
         let Some(message) = message else {
-            peer_stream.track.counts.malformed += 1;
+            peer_stream.tracker.counts.malformed += 1;
             return;
         };
-        if peer_stream.track.passes(&message) {
-            let wire::Unreliable { kind, channel, payload, position, .. } = message;
-            let post = Post { channel: &channel, payload: &payload, position };
+        if peer_stream.tracker.accept(&message) {
+            let wire::UnreliableMessage { kind, channel, payload, position, .. } = message;
+            let post = MessageRef { channel: &channel, payload: &payload, position };
             if self.deliver(kind, post) == 0 {
                 let mut names = Vec::new();
-                self.unwanted(remote.id, (kind, &channel), false, &mut names);
+                self.on_unwanted(remote.id, (kind, &channel), false, &mut names);
                 self.prune(remote.id, names);
             }
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::wire::{Source, Unreliable};
+use super::wire::{Source, UnreliableMessage};
 use crate::pubsub::Kind;
 
 /// How many channels of one publisher are remembered.
@@ -16,7 +16,7 @@ const CHANNELS_MAX: usize = 1_024;
 
 /// What came from one publisher.
 #[derive(Debug)]
-pub(crate) struct Track {
+pub(crate) struct SequenceTracker {
     source: Source,
     /// The first number that was heard of this source.
     first: u64,
@@ -28,7 +28,7 @@ pub(crate) struct Track {
     channels: BTreeMap<u64, (Kind, Bytes)>,
     channels_max: usize,
     /// A lower number on a forgotten channel may be older than a message that has passed.
-    lowest: u64,
+    floor: u64,
     pub(crate) counts: Counts,
 }
 
@@ -41,13 +41,13 @@ pub(crate) struct Counts {
     pub(crate) malformed: u64,
 }
 
-impl Default for Track {
+impl Default for SequenceTracker {
     fn default() -> Self {
         Self::new(CHANNELS_MAX)
     }
 }
 
-impl Track {
+impl SequenceTracker {
     fn new(channels_max: usize) -> Self {
         Self {
             source: Source::default(),
@@ -56,14 +56,14 @@ impl Track {
             newest: BTreeMap::new(),
             channels: BTreeMap::new(),
             channels_max,
-            lowest: 0,
+            floor: 0,
             counts: Counts::default(),
         }
     }
 
     /// Counts a message, and tells whether it passes.
-    pub(crate) fn passes(&mut self, message: &Unreliable) -> bool {
-        let Unreliable { source, number, kind, ref channel, .. } = *message;
+    pub(crate) fn accept(&mut self, message: &UnreliableMessage) -> bool {
+        let UnreliableMessage { source, number, kind, ref channel, .. } = *message;
         if source < self.source {
             self.counts.stale += 1;
             return false;
@@ -81,7 +81,7 @@ impl Track {
         }
         let key = (kind, channel.clone());
         let newest = self.newest.get(&key).copied();
-        if newest.map_or(number < self.lowest, |newest| number <= newest) {
+        if newest.map_or(number < self.floor, |newest| number <= newest) {
             self.counts.stale += 1;
             return false;
         }
@@ -92,24 +92,24 @@ impl Track {
 
     fn remember(&mut self, (kind, channel): (Kind, Bytes), before: Option<u64>, number: u64) {
         // The name is a piece of the datagram.
-        let forgotten = before.and_then(|before| self.channels.remove(&before));
-        let key = forgotten.unwrap_or_else(|| (kind, Bytes::copy_from_slice(&channel)));
+        let old_key = before.and_then(|before| self.channels.remove(&before));
+        let key = old_key.unwrap_or_else(|| (kind, Bytes::copy_from_slice(&channel)));
         self.newest.insert(key.clone(), number);
         // A peer that gives a number twice has the older channel forgotten.
         if let Some(other) = self.channels.insert(number, key.clone()).filter(|other| *other != key)
         {
-            self.forget(&other, number);
+            self.evict(&other, number);
         }
         if self.channels.len() > self.channels_max
             && let Some((number, key)) = self.channels.pop_first()
         {
-            self.forget(&key, number);
+            self.evict(&key, number);
         }
     }
 
-    fn forget(&mut self, key: &(Kind, Bytes), number: u64) {
+    fn evict(&mut self, key: &(Kind, Bytes), number: u64) {
         self.newest.remove(key);
-        self.lowest = self.lowest.max(number.saturating_add(1));
+        self.floor = self.floor.max(number.saturating_add(1));
     }
 }
 
@@ -119,55 +119,55 @@ mod tests {
 
     use super::*;
 
-    fn message(generation: u64, number: u64, channel: &str) -> Unreliable {
+    fn message(generation: u64, number: u64, channel: &str) -> UnreliableMessage {
         let source = Source { generation, peer_stream: 1 };
         let (channel, payload) = (Bytes::from(channel.to_owned()), Bytes::new());
-        Unreliable { source, number, position: 0, kind: Kind::Channel, channel, payload }
+        UnreliableMessage { source, number, position: 0, kind: Kind::Channel, channel, payload }
     }
 
     #[test]
     fn an_older_message_passes_only_if_its_channel_has_no_newer_one() {
-        let mut track = Track::default();
-        assert!(track.passes(&message(1, 10, "a")));
-        assert!(track.passes(&message(1, 13, "b")));
-        assert_eq!(track.counts.missing, 2);
-        assert!(track.passes(&message(1, 11, "a")), "late, and the newest of its channel");
-        assert!(!track.passes(&message(1, 12, "b")), "b has a newer one");
-        assert!(!track.passes(&message(1, 10, "a")));
-        let Counts { received, missing, stale, .. } = track.counts;
+        let mut tracker = SequenceTracker::default();
+        assert!(tracker.accept(&message(1, 10, "a")));
+        assert!(tracker.accept(&message(1, 13, "b")));
+        assert_eq!(tracker.counts.missing, 2);
+        assert!(tracker.accept(&message(1, 11, "a")), "late, and the newest of its channel");
+        assert!(!tracker.accept(&message(1, 12, "b")), "b has a newer one");
+        assert!(!tracker.accept(&message(1, 10, "a")));
+        let Counts { received, missing, stale, .. } = tracker.counts;
         assert_eq!((received, missing, stale), (3, 0, 2));
     }
 
     #[test]
-    fn another_start_of_the_publisher_begins_anew_and_ends_the_one_before() {
-        let mut track = Track::default();
-        assert!(track.passes(&message(1, 1_000, "a")));
-        assert!(track.passes(&message(2, 0, "a")));
-        assert!(!track.passes(&message(1, 1_001, "a")));
-        assert!(!track.passes(&message(1, 1_002, "new")));
-        assert_eq!(track.counts.missing, 0);
+    fn publisher_restart_supersedes_old_sequence() {
+        let mut tracker = SequenceTracker::default();
+        assert!(tracker.accept(&message(1, 1_000, "a")));
+        assert!(tracker.accept(&message(2, 0, "a")));
+        assert!(!tracker.accept(&message(1, 1_001, "a")));
+        assert!(!tracker.accept(&message(1, 1_002, "new")));
+        assert_eq!(tracker.counts.missing, 0);
     }
 
     #[test]
-    fn what_is_forgotten_lets_nothing_old_pass() {
-        let mut track = Track::new(2);
+    fn eviction_does_not_admit_stale_messages() {
+        let mut tracker = SequenceTracker::new(2);
         for (number, channel) in [(5, "a"), (6, "b"), (7, "c")] {
-            assert!(track.passes(&message(1, number, channel)));
+            assert!(tracker.accept(&message(1, number, channel)));
         }
-        assert_eq!((track.newest.len(), track.channels.len()), (2, 2));
-        assert!(!track.passes(&message(1, 4, "a")), "a is forgotten");
-        assert!(!track.passes(&message(1, 4, "d")));
-        assert!(track.passes(&message(1, 8, "a")));
+        assert_eq!((tracker.newest.len(), tracker.channels.len()), (2, 2));
+        assert!(!tracker.accept(&message(1, 4, "a")), "a is forgotten");
+        assert!(!tracker.accept(&message(1, 4, "d")));
+        assert!(tracker.accept(&message(1, 8, "a")));
     }
 
     #[test]
-    fn numbers_at_their_end_harm_nobody() {
-        let mut track = Track::new(2);
-        assert!(track.passes(&message(1, u64::MAX, "a")));
-        assert!(track.passes(&message(1, u64::MAX, "b")));
-        assert!(track.passes(&message(1, u64::MAX, "c")) || track.newest.len() <= 2);
-        assert!(!track.passes(&message(1, 0, "a")));
-        assert!(track.newest.len() <= 2 && track.channels.len() <= 2);
+    fn maximum_sequence_number_does_not_overflow() {
+        let mut tracker = SequenceTracker::new(2);
+        assert!(tracker.accept(&message(1, u64::MAX, "a")));
+        assert!(tracker.accept(&message(1, u64::MAX, "b")));
+        assert!(tracker.accept(&message(1, u64::MAX, "c")) || tracker.newest.len() <= 2);
+        assert!(!tracker.accept(&message(1, 0, "a")));
+        assert!(tracker.newest.len() <= 2 && tracker.channels.len() <= 2);
     }
 
     proptest! {
@@ -175,16 +175,16 @@ mod tests {
         fn whatever_comes_each_channel_only_grows_and_memory_is_bounded(
             arrivals in prop::collection::vec((1_u64..3, 0_u64..40, 0_u8..6), 0..200),
         ) {
-            let mut track = Track::new(3);
+            let mut tracker = SequenceTracker::new(3);
             let mut newest = BTreeMap::new();
             for (generation, number, channel) in arrivals {
                 let message = message(generation, number, &channel.to_string());
-                if track.passes(&message) {
+                if tracker.accept(&message) {
                     let before = newest.insert(channel, (generation, number));
                     prop_assert!(before < Some((generation, number)), "{before:?}");
                 }
-                prop_assert!(track.newest.len() <= 3 && track.channels.len() <= 3);
-                prop_assert_eq!(track.newest.len(), track.channels.len());
+                prop_assert!(tracker.newest.len() <= 3 && tracker.channels.len() <= 3);
+                prop_assert_eq!(tracker.newest.len(), tracker.channels.len());
             }
         }
     }

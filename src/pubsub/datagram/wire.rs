@@ -14,11 +14,11 @@ use crate::transport::DATAGRAM_MAX;
 const CHANNEL: u8 = 0;
 const SHARDED: u8 = 1;
 /// The bytes before the channel.
-const HEADER: usize = 4 * 8 + 1 + 2;
+const HEADER_LEN: usize = 4 * 8 + 1 + 2;
 /// The most bytes that the channel's name and the payload of an unreliable message may have together.
 pub const UNRELIABLE_MAX: usize = 1_100;
 
-const _: () = assert!(HEADER + UNRELIABLE_MAX <= DATAGRAM_MAX);
+const _: () = assert!(HEADER_LEN + UNRELIABLE_MAX <= DATAGRAM_MAX);
 
 /// Whose numbers a message has: those of one peer stream of one start of the publisher. The greater one is the later one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +29,7 @@ pub(crate) struct Source {
 
 /// A message on its way to another node, which may not get there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unreliable {
+pub(crate) struct UnreliableMessage {
     pub(crate) source: Source,
     /// Grows with every message of the source.
     pub(crate) number: u64,
@@ -49,7 +49,7 @@ pub(super) fn encode(
     channel: &[u8],
     payload: &[u8],
 ) -> BytesMut {
-    let mut bytes = BytesMut::with_capacity(HEADER + channel.len() + payload.len() + 1);
+    let mut bytes = BytesMut::with_capacity(HEADER_LEN + channel.len() + payload.len() + 1);
     bytes.put_u64(source.generation);
     bytes.put_u64(source.peer_stream);
     bytes.put_u64(number);
@@ -62,7 +62,7 @@ pub(super) fn encode(
 }
 
 /// Decodes a message; none when no node of this version sends such bytes.
-pub(super) fn decode(mut bytes: Bytes) -> Option<Unreliable> {
+pub(super) fn decode(mut bytes: Bytes) -> Option<UnreliableMessage> {
     let source =
         Source { generation: bytes.try_get_u64().ok()?, peer_stream: bytes.try_get_u64().ok()? };
     let (number, position) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
@@ -76,7 +76,7 @@ pub(super) fn decode(mut bytes: Bytes) -> Option<Unreliable> {
         return None;
     }
     let channel = bytes.split_to(length);
-    Some(Unreliable { source, number, position, kind, channel, payload: bytes })
+    Some(UnreliableMessage { source, number, position, kind, channel, payload: bytes })
 }
 
 #[cfg(test)]
@@ -95,9 +95,9 @@ mod tests {
         assert_eq!(hex, golden.replace(' ', ""));
         let (channel, payload) = (Bytes::from_static(b"ch"), Bytes::from_static(b"p"));
         let (number, position, kind) = (3, 4, Kind::Sharded);
-        let decoded = Unreliable { source, number, position, kind, channel, payload };
+        let decoded = UnreliableMessage { source, number, position, kind, channel, payload };
         assert_eq!(decode(bytes.clone()), Some(decoded));
-        for end in 0..HEADER + 2 {
+        for end in 0..HEADER_LEN + 2 {
             assert_eq!(decode(bytes.slice(..end)), None);
         }
     }

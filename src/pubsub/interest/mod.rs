@@ -29,18 +29,18 @@
 //! whatever does not fit. A subscribing node with a full table prunes nothing until background
 //! grafts have freed space.
 
-pub(super) mod effect;
-mod noted;
+pub(super) mod actions;
 mod peer_prunes;
+mod prune_table;
 #[cfg(test)]
 mod tests;
 mod unwanted;
 
 use bytes::Bytes;
 
-use self::noted::Noted;
 use self::peer_prunes::PeerPrunes;
-use self::unwanted::Unwanted;
+use self::prune_table::PruneTable;
+use self::unwanted::UnwantedCounter;
 use super::subscribers::table::SubscriberId;
 use super::{Config, Kind};
 use crate::ids::NodeId;
@@ -56,11 +56,11 @@ pub(super) struct Ticket(u64);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event<'a> {
     /// A QUIC stream to this peer is about to begin or has ended, or the peer is unlinked.
-    Unpruned(NodeId),
+    PeerReset(NodeId),
     /// This peer has no listeners to these.
     Pruned { peer: NodeId, names: Vec<Name> },
     /// It is about to have some.
-    GraftAsked { peer: NodeId, id: u64, names: &'a [Name] },
+    GraftRequested { peer: NodeId, id: u64, names: &'a [Name] },
     /// A stream from this publisher begins; it is newer than all before.
     Opened(NodeId),
     /// The newest stream from this publisher has ended: cleanly when nothing more is published there.
@@ -70,13 +70,13 @@ pub(super) enum Event<'a> {
     /// A message from this publisher reached no subscriber.
     Unwanted { publisher: NodeId, kind: Kind, channel: &'a [u8] },
     /// The same, and the publisher waits long for its count: the channel is pruned at once.
-    Awaited { publisher: NodeId, kind: Kind, channel: &'a [u8] },
+    UnwantedUrgent { publisher: NodeId, kind: Kind, channel: &'a [u8] },
     /// A publisher says that it has forgotten the prunes of a graft.
     Acknowledged { publisher: NodeId, id: u64 },
     /// A subscriber on this node has subscribed, and stands in the table.
     Subscribed { subscriber: SubscriberId, kind: Kind, name: &'a [u8] },
     /// No subscriber waits by this ticket any more.
-    GivenUp(Ticket),
+    Cancelled(Ticket),
     /// This subscriber is gone.
     Dropped(SubscriberId),
 }
@@ -95,7 +95,7 @@ pub(super) enum Action {
     /// Every graft that this ticket waits for has ended.
     Resolved(Ticket),
     /// Tell this subscriber that messages from the publisher may be missing.
-    Tell { subscriber: SubscriberId, publisher: NodeId },
+    ReportLoss { subscriber: SubscriberId, publisher: NodeId },
     /// The publisher has acknowledged what this node did not ask: end its stream.
     Refuse { publisher: NodeId, id: u64 },
 }
@@ -120,11 +120,11 @@ impl Limits {
 
 /// What is pruned between this node and one peer, for its report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct PruneStats {
     /// Names that this node does not send to it.
-    pub(super) held: u64,
+    pub(super) received: u64,
     /// Names that it was asked not to send here.
-    pub(super) made: u64,
+    pub(super) sent: u64,
     /// How many grafts were asked of it.
     pub(super) grafts: u64,
 }
@@ -133,65 +133,74 @@ pub(super) struct Tally {
 #[derive(Debug)]
 pub(super) struct Interest {
     limits: Limits,
-    held: PeerPrunes,
-    noted: Noted,
-    unwanted: Unwanted,
+    remote: PeerPrunes,
+    local: PruneTable,
+    unwanted: UnwantedCounter,
 }
 
 impl Interest {
     pub(super) fn new(limits: Limits) -> Self {
-        let (held, noted, unwanted) = Default::default();
-        Self { limits, held, noted, unwanted }
+        let (remote, local, unwanted) = Default::default();
+        Self { limits, remote, local, unwanted }
     }
 
     /// Gives the peers that need not be sent a message to `channel`, in order. One lookup, none at all when nothing is pruned.
     pub(super) fn pruners(&self, kind: Kind, channel: &[u8]) -> &[NodeId] {
-        self.held.of(spaced(kind), channel)
+        self.remote.get(namespace(kind), channel)
     }
 
     /// Takes in what happened and says what to do, in an order that does not depend on chance.
     pub(super) fn handle(&mut self, event: Event<'_>) -> Vec<Action> {
         let limits = self.limits;
         match event {
-            Event::Unpruned(peer) => self.held.clear(peer),
+            Event::PeerReset(peer) => self.remote.clear(peer),
             Event::Pruned { peer, names } => {
-                names.into_iter().for_each(|name| self.held.insert(limits, peer, name));
+                names.into_iter().for_each(|name| self.remote.insert(limits, peer, name));
             }
-            Event::GraftAsked { peer, id, names } => {
-                names.iter().for_each(|name| self.held.remove(peer, name));
+            Event::GraftRequested { peer, id, names } => {
+                names.iter().for_each(|name| self.remote.remove(peer, name));
                 return vec![Action::Acknowledge { peer, id }];
             }
-            Event::Opened(publisher) => return self.noted.opened(publisher),
-            Event::Closed { publisher, is_clean } => return self.noted.closed(publisher, is_clean),
-            Event::Forgotten(publisher) => self.noted.forgotten(publisher),
+            Event::Opened(publisher) => return self.local.on_opened(publisher),
+            Event::Closed { publisher, is_clean } => {
+                return self.local.on_closed(publisher, is_clean);
+            }
+            Event::Forgotten(publisher) => self.local.on_forgotten(publisher),
             Event::Unwanted { publisher, kind, channel } => {
-                return self.unwanted(publisher, spaced(kind), channel, limits.prune_after);
+                return self.on_unwanted(publisher, namespace(kind), channel, limits.prune_after);
             }
-            Event::Awaited { publisher, kind, channel } => {
-                return self.unwanted(publisher, spaced(kind), channel, limits.prune_after.min(1));
+            Event::UnwantedUrgent { publisher, kind, channel } => {
+                return self.on_unwanted(
+                    publisher,
+                    namespace(kind),
+                    channel,
+                    limits.prune_after.min(1),
+                );
             }
-            Event::Acknowledged { publisher, id } => return self.noted.acknowledged(publisher, id),
+            Event::Acknowledged { publisher, id } => {
+                return self.local.on_acknowledged(publisher, id);
+            }
             Event::Subscribed { subscriber, kind, name } => {
-                return self.noted.subscribed(subscriber, kind, name);
+                return self.local.on_subscribed(subscriber, kind, name);
             }
-            Event::GivenUp(ticket) => self.noted.given_up(ticket),
-            Event::Dropped(subscriber) => self.noted.dropped(subscriber),
+            Event::Cancelled(ticket) => self.local.cancel(ticket),
+            Event::Dropped(subscriber) => self.local.remove_subscriber(subscriber),
         }
         Vec::new()
     }
 
-    fn unwanted(
+    fn on_unwanted(
         &mut self,
         publisher: NodeId,
         kind: Kind,
         channel: &[u8],
-        after: u32,
+        threshold: u32,
     ) -> Vec<Action> {
         let count = self.unwanted.count(publisher, kind, channel);
-        match count.checked_rem(after) {
+        match count.checked_rem(threshold) {
             Some(0) => {
-                let times = count / after;
-                self.noted.unwanted(self.limits, publisher, (kind, channel), times)
+                let times = count / threshold;
+                self.local.on_unwanted(self.limits, publisher, (kind, channel), times)
             }
             Some(_) | None => Vec::new(),
         }
@@ -199,18 +208,18 @@ impl Interest {
 
     /// Gives the oldest graft that a publisher has not acknowledged.
     pub(super) fn oldest_graft(&self, publisher: NodeId) -> Option<u64> {
-        self.noted.oldest_graft(publisher)
+        self.local.oldest_graft(publisher)
     }
 
     /// Counts what is pruned between this node and a peer.
-    pub(super) fn tally(&self, peer: NodeId) -> Tally {
-        let (made, grafts) = self.noted.tally(peer);
-        Tally { held: self.held.count(peer), made, grafts }
+    pub(super) fn stats(&self, peer: NodeId) -> PruneStats {
+        let (sent, grafts) = self.local.stats(peer);
+        PruneStats { received: self.remote.count(peer), sent, grafts }
     }
 }
 
 /// Gives the kind by whose name a message is pruned.
-const fn spaced(kind: Kind) -> Kind {
+const fn namespace(kind: Kind) -> Kind {
     match kind {
         Kind::Channel | Kind::Pattern => Kind::Channel,
         Kind::Sharded => Kind::Sharded,

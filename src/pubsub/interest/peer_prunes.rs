@@ -13,7 +13,7 @@ use crate::ids::NodeId;
 use crate::pubsub::Kind;
 
 /// How many used channels in a row are spared before one is forgotten all the same.
-const SPARED_MAX: usize = 64;
+const EVICTION_SCAN_MAX: usize = 64;
 
 /// What peers have pruned.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub(super) struct PeerPrunes {
     /// Invariant: the sum of the names' lengths, each once.
     bytes: u64,
     /// The channel that is looked at first when one is to be forgotten.
-    hand: usize,
+    clock_hand: usize,
 }
 
 /// Who has pruned one channel.
@@ -40,9 +40,9 @@ struct Pruners {
 
 /// A name to look up without making one.
 #[derive(Hash)]
-struct Query<'a>(Kind, &'a [u8]);
+struct NameRef<'a>(Kind, &'a [u8]);
 
-impl Equivalent<Name> for Query<'_> {
+impl Equivalent<Name> for NameRef<'_> {
     fn equivalent(&self, (kind, channel): &Name) -> bool {
         self.0 == *kind && self.1 == channel
     }
@@ -50,11 +50,11 @@ impl Equivalent<Name> for Query<'_> {
 
 impl PeerPrunes {
     /// Gives who has pruned a channel, in order.
-    pub(super) fn of(&self, kind: Kind, channel: &[u8]) -> &[NodeId] {
+    pub(super) fn get(&self, kind: Kind, channel: &[u8]) -> &[NodeId] {
         if self.channels.is_empty() {
             return &[];
         }
-        let Some(pruners) = self.channels.get(&Query(kind, channel)) else { return &[] };
+        let Some(pruners) = self.channels.get(&NameRef(kind, channel)) else { return &[] };
         pruners.is_used.set(true);
         &pruners.peers
     }
@@ -67,44 +67,44 @@ impl PeerPrunes {
             self.bytes += size;
             Pruners { peers: Vec::with_capacity(1), is_used: Cell::new(true) }
         });
-        let Err(place) = pruners.peers.binary_search(&peer) else { return };
-        pruners.peers.insert(place, peer);
+        let Err(index) = pruners.peers.binary_search(&peer) else { return };
+        pruners.peers.insert(index, peer);
         *self.counts.entry(peer).or_default() += 1;
         self.pruned += 1;
         while self.pruned > limits.prunes || self.bytes > limits.bytes {
-            self.forget_one();
+            self.evict_one();
         }
     }
 
     /// Forgets the channel that this node published to least recently, or nearly so.
-    fn forget_one(&mut self) {
-        for _ in 0..SPARED_MAX {
-            let Some((_, pruners)) = self.channels.get_index(self.hand) else {
-                self.hand = 0;
+    fn evict_one(&mut self) {
+        for _ in 0..EVICTION_SCAN_MAX {
+            let Some((_, pruners)) = self.channels.get_index(self.clock_hand) else {
+                self.clock_hand = 0;
                 continue;
             };
             if !pruners.is_used.replace(false) {
                 break;
             }
-            self.hand += 1;
+            self.clock_hand += 1;
         }
-        self.hand = self.hand.min(self.channels.len().saturating_sub(1));
-        if let Some(((_, channel), pruners)) = self.channels.swap_remove_index(self.hand) {
+        self.clock_hand = self.clock_hand.min(self.channels.len().saturating_sub(1));
+        if let Some(((_, channel), pruners)) = self.channels.swap_remove_index(self.clock_hand) {
             self.bytes -= channel.len() as u64;
-            pruners.peers.into_iter().for_each(|peer| self.uncount(peer, 1));
+            pruners.peers.into_iter().for_each(|peer| self.decrement(peer, 1));
         }
     }
 
     /// Forgets one prune of a peer.
     pub(super) fn remove(&mut self, peer: NodeId, name: &Name) {
         let Some(pruners) = self.channels.get_mut(name) else { return };
-        let Ok(place) = pruners.peers.binary_search(&peer) else { return };
-        pruners.peers.remove(place);
+        let Ok(index) = pruners.peers.binary_search(&peer) else { return };
+        pruners.peers.remove(index);
         if pruners.peers.is_empty() {
             self.channels.swap_remove(name);
             self.bytes -= name.1.len() as u64;
         }
-        self.uncount(peer, 1);
+        self.decrement(peer, 1);
     }
 
     /// Forgets all prunes of a peer.
@@ -118,13 +118,13 @@ impl PeerPrunes {
             }
             !pruners.peers.is_empty()
         });
-        self.uncount(peer, count);
+        self.decrement(peer, count);
     }
 
-    fn uncount(&mut self, peer: NodeId, less: u64) {
-        self.pruned -= usize::try_from(less).unwrap_or(usize::MAX);
+    fn decrement(&mut self, peer: NodeId, amount: u64) {
+        self.pruned -= usize::try_from(amount).unwrap_or(usize::MAX);
         if let Some(count) = self.counts.get_mut(&peer) {
-            *count -= less;
+            *count -= amount;
             if *count == 0 {
                 self.counts.remove(&peer);
             }

@@ -11,7 +11,7 @@ use crate::ids::NodeId;
 
 /// The incoming streams by publisher.
 #[derive(Debug, Default)]
-pub(crate) struct Arrivals(BTreeMap<NodeId, Arrival>);
+pub(crate) struct InboundStreams(BTreeMap<NodeId, InboundStream>);
 
 /// Names one stream of a publisher; the greater one is the newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +29,7 @@ impl StreamId {
 
 /// What is known about one publisher.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct InboundStream {
     stream: StreamId,
     peer_stream: u64,
     is_open: bool,
@@ -57,14 +57,14 @@ impl Gap {
 
 /// Why nothing more is to be read from a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum End {
+pub(crate) enum SequenceError {
     #[error("a newer stream has taken its place")]
     Superseded,
     #[error("message {found} after message {expected} was due")]
     Backwards { expected: u64, found: u64 },
 }
 
-impl Arrivals {
+impl InboundStreams {
     /// Begins to hear a stream instead of the one before. A later QUIC stream of the same peer stream shows what the break has cost.
     /// On another peer stream, or after a restart of the publisher, the losses are unknown, unless the one before was ended
     /// cleanly and this one is heard from its first message on.
@@ -72,92 +72,112 @@ impl Arrivals {
         &mut self,
         publisher: NodeId,
         hello: Hello,
-    ) -> Result<(StreamId, Option<Gap>), End> {
+    ) -> Result<(StreamId, Option<Gap>), SequenceError> {
         let Hello { generation, attempt, peer_stream, next } = hello;
         let stream = StreamId { generation, attempt };
         let (received, missed) = (0, 0);
         let (is_open, is_clean) = (true, false);
-        let fresh =
-            Arrival { stream, peer_stream, is_open, is_clean, expected: next, received, missed };
-        let is_late = next > 0;
-        let Some(arrival) = self.0.get_mut(&publisher) else {
-            self.0.insert(publisher, fresh);
-            return Ok((stream, is_late.then_some(Gap::UNKNOWN)));
+        let fresh = InboundStream {
+            stream,
+            peer_stream,
+            is_open,
+            is_clean,
+            expected: next,
+            received,
+            missed,
         };
-        if stream < arrival.stream {
-            return Err(End::Superseded);
+        let missed_start = next > 0;
+        let Some(inbound) = self.0.get_mut(&publisher) else {
+            self.0.insert(publisher, fresh);
+            return Ok((stream, missed_start.then_some(Gap::UNKNOWN)));
+        };
+        if stream < inbound.stream {
+            return Err(SequenceError::Superseded);
         }
-        let gap = if arrival.stream.generation == generation && arrival.peer_stream == peer_stream {
-            let gap = skip(arrival, next)?;
-            *arrival = Arrival { stream, is_open, is_clean, ..*arrival };
+        let gap = if inbound.stream.generation == generation && inbound.peer_stream == peer_stream {
+            let gap = skip(inbound, next)?;
+            *inbound = InboundStream { stream, is_open, is_clean, ..*inbound };
             gap
         } else {
-            let gap = (is_late || !arrival.is_clean).then_some(Gap::UNKNOWN);
-            let is_same_start = arrival.stream.generation == generation;
+            let gap = (missed_start || !inbound.is_clean).then_some(Gap::UNKNOWN);
+            let is_same_generation = inbound.stream.generation == generation;
             let (received, missed) =
-                if is_same_start { (arrival.received, arrival.missed) } else { (0, 0) };
-            *arrival = Arrival { received, missed, ..fresh };
+                if is_same_generation { (inbound.received, inbound.missed) } else { (0, 0) };
+            *inbound = InboundStream { received, missed, ..fresh };
             gap
         };
         Ok((stream, gap))
     }
 
     /// Takes in the number that the next message has; gives how many are missing before it.
-    pub(crate) fn run(
+    pub(crate) fn start_run(
         &mut self,
         publisher: NodeId,
         stream: StreamId,
         first: u64,
-    ) -> Result<Option<Gap>, End> {
+    ) -> Result<Option<Gap>, SequenceError> {
         skip(self.current(publisher, stream)?, first)
     }
 
     /// Counts a message.
-    pub(crate) fn message(&mut self, publisher: NodeId, stream: StreamId) -> Result<(), End> {
-        let arrival = self.current(publisher, stream)?;
-        arrival.expected = arrival.expected.saturating_add(1);
-        arrival.received += 1;
+    pub(crate) fn count_message(
+        &mut self,
+        publisher: NodeId,
+        stream: StreamId,
+    ) -> Result<(), SequenceError> {
+        let inbound = self.current(publisher, stream)?;
+        inbound.expected = inbound.expected.saturating_add(1);
+        inbound.received += 1;
         Ok(())
     }
 
     /// Tells whether a stream is the one that is heard.
-    pub(crate) fn check(&mut self, publisher: NodeId, stream: StreamId) -> Result<(), End> {
+    pub(crate) fn check(
+        &mut self,
+        publisher: NodeId,
+        stream: StreamId,
+    ) -> Result<(), SequenceError> {
         self.current(publisher, stream).map(|_| ())
     }
 
-    fn current(&mut self, publisher: NodeId, stream: StreamId) -> Result<&mut Arrival, End> {
-        let arrival = self.0.get_mut(&publisher).filter(|arrival| arrival.stream == stream);
-        arrival.ok_or(End::Superseded)
+    fn current(
+        &mut self,
+        publisher: NodeId,
+        stream: StreamId,
+    ) -> Result<&mut InboundStream, SequenceError> {
+        let inbound = self.0.get_mut(&publisher).filter(|inbound| inbound.stream == stream);
+        inbound.ok_or(SequenceError::Superseded)
     }
 
     /// Notes that a stream has ended. Its numbers are remembered until [`Arrivals::forget`], so that what is missing will be
     /// counted.
     pub(crate) fn close(&mut self, publisher: NodeId, stream: StreamId, is_clean: bool) {
-        if let Ok(arrival) = self.current(publisher, stream) {
-            arrival.is_open = false;
-            arrival.is_clean = is_clean;
+        if let Ok(inbound) = self.current(publisher, stream) {
+            inbound.is_open = false;
+            inbound.is_clean = is_clean;
         }
     }
 
     /// Forgets a peer whose stream has ended, and gives what may be missing of it.
     pub(crate) fn forget(&mut self, publisher: NodeId) -> Option<Gap> {
-        self.0.get(&publisher).filter(|arrival| !arrival.is_open)?;
-        let arrival = self.0.remove(&publisher)?;
-        (!arrival.is_clean).then_some(Gap::UNKNOWN)
+        self.0.get(&publisher).filter(|inbound| !inbound.is_open)?;
+        let inbound = self.0.remove(&publisher)?;
+        (!inbound.is_clean).then_some(Gap::UNKNOWN)
     }
 
     /// Gives what came from a peer.
-    pub(crate) fn get(&self, publisher: NodeId) -> Option<&Arrival> {
+    pub(crate) fn get(&self, publisher: NodeId) -> Option<&InboundStream> {
         self.0.get(&publisher)
     }
 }
 
 /// Goes on to message `next`; those between are missing.
-fn skip(arrival: &mut Arrival, next: u64) -> Result<Option<Gap>, End> {
-    let expected = arrival.expected;
-    let gap = next.checked_sub(expected).ok_or(End::Backwards { expected, found: next })?;
-    arrival.missed = arrival.missed.saturating_add(gap);
-    arrival.expected = next;
+fn skip(inbound: &mut InboundStream, next: u64) -> Result<Option<Gap>, SequenceError> {
+    let expected = inbound.expected;
+    let gap =
+        next.checked_sub(expected).ok_or(SequenceError::Backwards { expected, found: next })?;
+    inbound.missed = inbound.missed.saturating_add(gap);
+    inbound.expected = next;
     Ok((gap > 0).then_some(Gap { count: Some(gap) }))
 }
 
@@ -179,27 +199,28 @@ mod tests {
 
     #[test]
     fn missing_messages_are_counted_within_and_between_streams() {
-        let mut arrivals = Arrivals::default();
+        let mut arrivals = InboundStreams::default();
         let (first, gap) = arrivals.open(publisher(), hello(1, 1, 1, 0)).unwrap();
         assert_eq!(gap, None);
-        assert_eq!(arrivals.run(publisher(), first, 0), Ok(None));
-        arrivals.message(publisher(), first).unwrap();
-        assert_eq!(arrivals.run(publisher(), first, 3), Ok(missing(2)));
-        arrivals.message(publisher(), first).unwrap();
+        assert_eq!(arrivals.start_run(publisher(), first, 0), Ok(None));
+        arrivals.count_message(publisher(), first).unwrap();
+        assert_eq!(arrivals.start_run(publisher(), first, 3), Ok(missing(2)));
+        arrivals.count_message(publisher(), first).unwrap();
         assert_eq!(arrivals.get(publisher()).unwrap().missed, 2);
         arrivals.close(publisher(), first, false);
         let (second, gap) = arrivals.open(publisher(), hello(1, 2, 1, 10)).unwrap();
         assert_eq!(gap, missing(6));
-        let arrival = arrivals.get(publisher()).unwrap();
-        assert_eq!((arrival.missed, arrival.received), (8, 2));
-        let backwards = End::Backwards { expected: 10, found: 9 };
-        assert_eq!(arrivals.run(publisher(), second, 9), Err(backwards));
+        let inbound = arrivals.get(publisher()).unwrap();
+        assert_eq!((inbound.missed, inbound.received), (8, 2));
+        let backwards = SequenceError::Backwards { expected: 10, found: 9 };
+        assert_eq!(arrivals.start_run(publisher(), second, 9), Err(backwards));
     }
 
     #[test]
     fn losses_are_unknown_after_another_peer_stream_or_a_restart() {
-        let mut arrivals = Arrivals::default();
-        let open = |arrivals: &mut Arrivals, hello| arrivals.open(publisher(), hello).unwrap();
+        let mut arrivals = InboundStreams::default();
+        let open =
+            |arrivals: &mut InboundStreams, hello| arrivals.open(publisher(), hello).unwrap();
         assert_eq!(open(&mut arrivals, hello(1, 5, 1, 100)).1, Some(Gap::UNKNOWN));
         let (stream, gap) = open(&mut arrivals, hello(1, 6, 2, 0));
         assert_eq!(gap, Some(Gap::UNKNOWN));
@@ -215,8 +236,8 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_missing_of_a_publisher_that_is_forgotten_is_told() {
-        let mut arrivals = Arrivals::default();
+    fn forgetting_publisher_reports_gap_unless_closed_cleanly() {
+        let mut arrivals = InboundStreams::default();
         let (stream, gap) = arrivals.open(publisher(), hello(1, 1, 1, 0)).unwrap();
         assert_eq!(gap, None);
         assert_eq!(arrivals.forget(publisher()), None, "it is heard");
@@ -229,13 +250,13 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_stream_is_heard() {
-        let mut arrivals = Arrivals::default();
+    fn only_newest_stream_is_accepted() {
+        let mut arrivals = InboundStreams::default();
         let (old, _) = arrivals.open(publisher(), hello(1, 1, 1, 0)).unwrap();
         let (new, _) = arrivals.open(publisher(), hello(1, 2, 1, 0)).unwrap();
-        assert_eq!(arrivals.message(publisher(), old), Err(End::Superseded));
-        assert_eq!(arrivals.message(publisher(), new), Ok(()));
-        assert_eq!(arrivals.open(publisher(), hello(1, 1, 1, 0)), Err(End::Superseded));
+        assert_eq!(arrivals.count_message(publisher(), old), Err(SequenceError::Superseded));
+        assert_eq!(arrivals.count_message(publisher(), new), Ok(()));
+        assert_eq!(arrivals.open(publisher(), hello(1, 1, 1, 0)), Err(SequenceError::Superseded));
         arrivals.close(publisher(), old, false);
         assert_eq!(arrivals.forget(publisher()), None);
         assert_eq!(arrivals.check(publisher(), new), Ok(()));

@@ -14,24 +14,24 @@ use super::wire::{self, Control};
 /// The most bytes that are written in one go, but for a single frame that is larger.
 const BATCH_MAX: usize = 256 * 1024;
 /// What a frame weighs beside its bytes.
-const OVERHEAD: u64 = size_of::<Parcel>() as u64;
+const OVERHEAD: u64 = size_of::<Entry>() as u64;
 /// How much more than the limit may wait of what must not be missing.
-const URGENT_MAX: u64 = 64 * 1024;
+const URGENT_RESERVE: u64 = 64 * 1024;
 /// What a frame takes on a stream beside its bytes.
-const PREFIX: u64 = 4;
+const PREFIX_LEN: u64 = 4;
 
 /// A bounded queue of frames for one stream after another.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     limit: u64,
-    waiting: Mutex<QueuedFrames>,
-    arrival: Notify,
-    end: watch::Sender<End>,
+    queue: Mutex<QueuedFrames>,
+    notify: Notify,
+    status: watch::Sender<Status>,
 }
 
 /// Whether the outbox still takes frames, and what is to become of those in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+enum Status {
     Open,
     /// No more frames; those that wait are still to be sent.
     Finished,
@@ -41,12 +41,12 @@ enum End {
 
 #[derive(Debug, Default)]
 struct QueuedFrames {
-    parcels: VecDeque<Parcel>,
+    entries: VecDeque<Entry>,
     bytes: u64,
     /// How many messages were pushed: the number of the next one.
     next: u64,
     /// The number after the last message that the receiver knows of, by having been sent it or told of its loss.
-    told: u64,
+    announced: u64,
     dropped: u64,
     /// How many messages, and how many bytes with everything, were taken to be written.
     sent: u64,
@@ -54,13 +54,13 @@ struct QueuedFrames {
 }
 
 #[derive(Debug)]
-struct Parcel {
+struct Entry {
     /// For messages.
     number: Option<u64>,
     frame: Bytes,
 }
 
-impl Parcel {
+impl Entry {
     const fn cost(&self) -> u64 {
         OVERHEAD + self.frame.len() as u64
     }
@@ -68,7 +68,7 @@ impl Parcel {
 
 /// How full an outbox is.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fill {
+pub(crate) struct OutboxStats {
     pub(crate) bytes: u64,
     pub(crate) frames: u64,
     pub(crate) dropped: u64,
@@ -78,20 +78,20 @@ pub(crate) struct Fill {
 
 impl Outbox {
     pub(crate) fn new(limit: u64) -> Self {
-        Self::beginning_with(0, limit)
+        Self::starting_at(0, limit)
     }
 
     /// One whose first message has this number; who hears it from the beginning misses those before.
-    pub(crate) fn beginning_with(number: u64, limit: u64) -> Self {
+    pub(crate) fn starting_at(number: u64, limit: u64) -> Self {
         Self {
             limit,
-            waiting: Mutex::new(QueuedFrames {
+            queue: Mutex::new(QueuedFrames {
                 next: number,
-                told: number,
+                announced: number,
                 ..QueuedFrames::default()
             }),
-            arrival: Notify::new(),
-            end: watch::Sender::new(End::Open),
+            notify: Notify::new(),
+            status: watch::Sender::new(Status::Open),
         }
     }
 
@@ -105,27 +105,27 @@ impl Outbox {
     pub(crate) fn push_messages(&self, frames: &[Bytes]) -> usize {
         let size =
             |frames: &[Bytes]| frames.iter().map(|it| OVERHEAD + it.len() as u64).sum::<u64>();
-        let mut waiting = self.waiting.lock();
-        let space = if self.is_open() { self.limit.saturating_sub(waiting.bytes) } else { 0 };
-        let is_cut = space < size(frames);
+        let mut queue = self.queue.lock();
+        let space = if self.is_open() { self.limit.saturating_sub(queue.bytes) } else { 0 };
+        let is_partial = space < size(frames);
         let (mut kept, mut bytes) = (0, 0);
-        for (number, frame) in (waiting.next..).zip(frames) {
+        for (number, frame) in (queue.next..).zip(frames) {
             bytes += size(std::slice::from_ref(frame));
             if bytes > space {
                 break;
             }
             // The frames share their memory: some of them must not keep all of it.
-            let frame = if is_cut { Bytes::copy_from_slice(frame) } else { frame.clone() };
-            let parcel = Parcel { number: Some(number), frame };
-            waiting.bytes += parcel.cost();
-            waiting.parcels.push_back(parcel);
+            let frame = if is_partial { Bytes::copy_from_slice(frame) } else { frame.clone() };
+            let entry = Entry { number: Some(number), frame };
+            queue.bytes += entry.cost();
+            queue.entries.push_back(entry);
             kept += 1;
         }
-        waiting.next += frames.len() as u64;
-        waiting.dropped += (frames.len() - kept) as u64;
-        drop(waiting);
+        queue.next += frames.len() as u64;
+        queue.dropped += (frames.len() - kept) as u64;
+        drop(queue);
         // Also for dropped ones: when nothing else waits, their number is told alone.
-        self.arrival.notify_one();
+        self.notify.notify_one();
         kept
     }
 
@@ -136,7 +136,7 @@ impl Outbox {
 
     /// Appends a control frame that must not be missing, for which there is some space beyond the limit.
     pub(crate) fn push_urgent(&self, control: &Control) -> bool {
-        self.push_within(self.limit.saturating_add(URGENT_MAX), wire::control(control))
+        self.push_within(self.limit.saturating_add(URGENT_RESERVE), wire::control(control))
     }
 
     /// Appends any frame but a message's; gives false when it was dropped instead.
@@ -145,30 +145,30 @@ impl Outbox {
     }
 
     fn push_within(&self, limit: u64, frame: Bytes) -> bool {
-        let parcel = Parcel { number: None, frame };
-        let is_kept = self.push(&mut self.waiting.lock(), limit, parcel);
-        if is_kept {
-            self.arrival.notify_one();
+        let entry = Entry { number: None, frame };
+        let is_queued = self.push(&mut self.queue.lock(), limit, entry);
+        if is_queued {
+            self.notify.notify_one();
         }
-        is_kept
+        is_queued
     }
 
-    fn push(&self, waiting: &mut QueuedFrames, limit: u64, parcel: Parcel) -> bool {
-        let bytes = waiting.bytes.saturating_add(parcel.cost());
-        if bytes > limit || *self.end.borrow() != End::Open {
+    fn push(&self, queue: &mut QueuedFrames, limit: u64, entry: Entry) -> bool {
+        let bytes = queue.bytes.saturating_add(entry.cost());
+        if bytes > limit || *self.status.borrow() != Status::Open {
             return false;
         }
-        waiting.bytes = bytes;
-        waiting.parcels.push_back(parcel);
+        queue.bytes = bytes;
+        queue.entries.push_back(entry);
         true
     }
 
     /// Gives the number of the first message that will be taken, to be told to a new receiver.
-    pub(crate) fn first(&self) -> u64 {
-        let mut waiting = self.waiting.lock();
-        let first = waiting.parcels.iter().find_map(|parcel| parcel.number);
-        waiting.told = first.unwrap_or(waiting.next);
-        waiting.told
+    pub(crate) fn start_stream(&self) -> u64 {
+        let mut queue = self.queue.lock();
+        let first = queue.entries.iter().find_map(|entry| entry.number);
+        queue.announced = first.unwrap_or(queue.next);
+        queue.announced
     }
 
     /// Waits for frames and takes as many as go into one write, each run of messages behind its number. Gives none when the
@@ -182,10 +182,10 @@ impl Outbox {
             if !frames.is_empty() {
                 return Some(frames);
             }
-            if *self.end.borrow() != End::Open {
+            if *self.status.borrow() != Status::Open {
                 return None;
             }
-            self.arrival.notified().await;
+            self.notify.notified().await;
         }
     }
 
@@ -193,73 +193,73 @@ impl Outbox {
         let mut frames = Vec::new();
         let mut size = 0;
         let mut expected = None;
-        let mut waiting = self.waiting.lock();
-        while let Some(parcel) = waiting.parcels.front() {
-            if size > 0 && size + parcel.frame.len() > BATCH_MAX {
+        let mut queue = self.queue.lock();
+        while let Some(entry) = queue.entries.front() {
+            if size > 0 && size + entry.frame.len() > BATCH_MAX {
                 break;
             }
-            let Some(parcel) = waiting.parcels.pop_front() else { break };
-            waiting.bytes = waiting.bytes.saturating_sub(parcel.cost());
-            if let Some(number) = parcel.number {
-                waiting.sent += 1;
+            let Some(entry) = queue.entries.pop_front() else { break };
+            queue.bytes = queue.bytes.saturating_sub(entry.cost());
+            if let Some(number) = entry.number {
+                queue.sent += 1;
                 if expected != Some(number) {
                     frames.push(wire::control(&Control::Run { first: number }));
                 }
                 expected = Some(number + 1);
-                waiting.told = number + 1;
+                queue.announced = number + 1;
             }
-            size += parcel.frame.len();
-            frames.push(parcel.frame);
+            size += entry.frame.len();
+            frames.push(entry.frame);
         }
-        if waiting.parcels.is_empty() && waiting.told < waiting.next {
+        if queue.entries.is_empty() && queue.announced < queue.next {
             // The last ones were dropped.
-            waiting.told = waiting.next;
-            frames.push(wire::control(&Control::Run { first: waiting.next }));
+            queue.announced = queue.next;
+            frames.push(wire::control(&Control::Run { first: queue.next }));
         }
-        let written = frames.iter().map(|frame| frame.len() as u64 + PREFIX);
-        waiting.sent_bytes = written.fold(waiting.sent_bytes, u64::saturating_add);
+        let written = frames.iter().map(|frame| frame.len() as u64 + PREFIX_LEN);
+        queue.sent_bytes = written.fold(queue.sent_bytes, u64::saturating_add);
         frames
     }
 
     /// Takes no more frames; those that wait can still be taken.
     pub(crate) fn finish(&self) {
-        self.end.send_modify(|end| *end = (*end).max(End::Finished));
-        self.arrival.notify_one();
+        self.status.send_modify(|status| *status = (*status).max(Status::Finished));
+        self.notify.notify_one();
     }
 
     /// Takes no more frames and forgets those that wait.
     pub(crate) fn discard(&self) {
-        self.end.send_replace(End::Discarded);
-        let mut waiting = self.waiting.lock();
-        waiting.parcels = VecDeque::new();
-        waiting.told = waiting.next;
-        waiting.bytes = 0;
-        drop(waiting);
-        self.arrival.notify_one();
+        self.status.send_replace(Status::Discarded);
+        let mut queue = self.queue.lock();
+        queue.entries = VecDeque::new();
+        queue.announced = queue.next;
+        queue.bytes = 0;
+        drop(queue);
+        self.notify.notify_one();
     }
 
     /// Tells whether it takes frames.
     pub(crate) fn is_open(&self) -> bool {
-        *self.end.borrow() == End::Open
+        *self.status.borrow() == Status::Open
     }
 
     /// Tells whether nothing more is to be sent.
     pub(crate) fn is_discarded(&self) -> bool {
-        *self.end.borrow() == End::Discarded
+        *self.status.borrow() == Status::Discarded
     }
 
     /// Waits until it takes no more frames.
     pub(crate) async fn ended(&self) {
         // The sender lives in this outbox, so the wait ends only by what it waits for.
-        let mut end = self.end.subscribe();
-        let _ended = end.wait_for(|end| *end != End::Open).await;
+        let mut status = self.status.subscribe();
+        let _ended = status.wait_for(|status| *status != Status::Open).await;
     }
 
     /// Waits until nothing more is to be sent.
     pub(crate) async fn discarded(&self) {
         // As above.
-        let mut end = self.end.subscribe();
-        let _ended = end.wait_for(|end| *end == End::Discarded).await;
+        let mut status = self.status.subscribe();
+        let _ended = status.wait_for(|status| *status == Status::Discarded).await;
     }
 
     /// Gives how many bytes may wait in it.
@@ -268,11 +268,11 @@ impl Outbox {
     }
 
     /// Tells how full it is.
-    pub(crate) fn fill(&self) -> Fill {
-        let waiting = self.waiting.lock();
-        let frames = waiting.parcels.len() as u64;
-        let QueuedFrames { bytes, dropped, sent, sent_bytes, .. } = *waiting;
-        Fill { bytes, frames, dropped, sent, sent_bytes }
+    pub(crate) fn stats(&self) -> OutboxStats {
+        let queue = self.queue.lock();
+        let frames = queue.entries.len() as u64;
+        let QueuedFrames { bytes, dropped, sent, sent_bytes, .. } = *queue;
+        OutboxStats { bytes, frames, dropped, sent, sent_bytes }
     }
 }
 
@@ -300,21 +300,21 @@ mod tests {
         assert!(outbox.push_message(payload(300)));
         assert!(!outbox.push_message(payload(600)));
         assert!(outbox.push_message(payload(10)));
-        assert_eq!(outbox.fill().dropped, 1);
-        assert_eq!(outbox.first(), 0);
+        assert_eq!(outbox.stats().dropped, 1);
+        assert_eq!(outbox.start_stream(), 0);
         let frames = outbox.take().await.unwrap();
         assert_eq!(runs(frames), [Some(0), None, None, Some(3), None]);
-        assert_eq!(outbox.first(), 4);
-        assert_eq!(outbox.fill().bytes, 0);
+        assert_eq!(outbox.start_stream(), 4);
+        assert_eq!(outbox.stats().bytes, 0);
     }
 
     #[tokio::test]
     async fn a_run_is_kept_up_to_the_first_message_that_does_not_fit() {
         let outbox = Outbox::new(1_000);
         assert_eq!(outbox.push_messages(&[300, 300, 600, 10].map(payload)), 2);
-        assert_eq!(outbox.fill().dropped, 2);
+        assert_eq!(outbox.stats().dropped, 2);
         assert_eq!(runs(outbox.take().await.unwrap()), [Some(0), None, None, Some(4)]);
-        assert_eq!(outbox.fill().bytes, 0);
+        assert_eq!(outbox.stats().bytes, 0);
     }
 
     #[tokio::test]

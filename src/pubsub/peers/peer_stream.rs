@@ -23,10 +23,10 @@ use super::wire::{self, Control, Frame, Hello};
 use crate::ids::{FormationId, GroupId, NodeId};
 use crate::pubsub::hub::{Hub, State};
 use crate::pubsub::interest::Event;
-use crate::pubsub::interest::effect::{self, Fault};
+use crate::pubsub::interest::actions::{self, ProtocolError};
 use crate::pubsub::{datagram, requests};
 use crate::transport::{
-    self, Class, FrameReceiver, FrameSender, Peer, Purpose, TERMS_SINCE, Transport,
+    self, CAPABILITIES_SINCE, Class, FrameReceiver, FrameSender, Peer, Purpose, Transport,
 };
 
 /// What streams of this module are for. Messages belong to no group and no incarnation.
@@ -34,9 +34,9 @@ pub(crate) const PURPOSE: Purpose =
     Purpose { class: Class::Publish, group: GroupId(0), formation: FormationId::NONE };
 
 /// How long a peer stream that only the peer itself has asked for is dialled in vain.
-const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
+const UNCONFIRMED_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a finished peer stream waits until its peer has received everything.
-const FINISH_MAX: Duration = Duration::from_secs(1);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How this node reaches its peers.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ pub(crate) struct PeerStream {
     /// Whether the node knows the peer as a member, and not only the peer says so.
     is_confirmed: bool,
     /// Whether the peer behind the open stream knows [`Control::ReplyTo`].
-    directs_replies: bool,
+    supports_reply_to: bool,
     /// How many streams were opened.
     pub(crate) streams: u64,
     /// How many messages were not sent because no subscriber at the peer listens.
@@ -69,24 +69,24 @@ pub(crate) struct PeerStream {
     pub(crate) attempt: u64,
     pub(crate) number: u64,
     /// The position of the last [`Control::Behind`].
-    behind: u64,
+    log_fence: u64,
     /// The unreliable messages to the peer, and those that came from it.
-    pub(crate) datagrams: Arc<datagram::Sent>,
-    pub(crate) track: datagram::Track,
+    pub(crate) datagrams: Arc<datagram::SendCounters>,
+    pub(crate) tracker: datagram::SequenceTracker,
     task: Option<JoinHandle<()>>,
 }
 
 impl PeerStream {
     /// Keeps what is sent from now on behind the messages of the log up to `position`.
-    pub(crate) fn stay_behind(&mut self, position: u64) {
-        if self.behind != position && self.outbox.push_control(&Control::Behind { position }) {
-            self.behind = position;
+    pub(crate) fn fence_after(&mut self, position: u64) {
+        if self.log_fence != position && self.outbox.push_control(&Control::Behind { position }) {
+            self.log_fence = position;
         }
     }
 
     /// Sends the [`Control::ReplyTo`] of the next message, if the peer knows it.
-    pub(crate) fn ask_for_reply(&self, reply_to: &Bytes) {
-        if self.is_up && self.directs_replies {
+    pub(crate) fn send_reply_to(&self, reply_to: &Bytes) {
+        if self.is_up && self.supports_reply_to {
             // Without it the reply goes to all.
             let _full = self.outbox.push_frame(reply_to.clone());
         }
@@ -97,7 +97,7 @@ impl PeerStream {
     }
 
     /// Tells whether an answer is worth waiting for.
-    pub(crate) const fn is_answering(&self) -> bool {
+    pub(crate) const fn is_responsive(&self) -> bool {
         self.is_up && !self.is_silent && !self.is_dead
     }
 
@@ -114,11 +114,11 @@ impl Hub {
         address: SocketAddr,
         is_confirmed: bool,
     ) -> Option<Arc<Outbox>> {
-        self.link_in(&mut self.state(), peer, address, is_confirmed)
+        self.link_locked(&mut self.state(), peer, address, is_confirmed)
     }
 
     /// As [`Hub::link`], with the lock held.
-    pub(crate) fn link_in(
+    pub(crate) fn link_locked(
         self: &Arc<Self>,
         state: &mut State,
         peer: NodeId,
@@ -137,27 +137,27 @@ impl Hub {
         // What was published before this peer stream began is number 0, all of it.
         let first = u64::from(state.traffic.published > 0);
         let limit = self.config.outbox_max.as_u64();
-        let outbox = Arc::new(Outbox::beginning_with(first, limit));
+        let outbox = Arc::new(Outbox::starting_at(first, limit));
         let task = tokio::spawn(run(Arc::clone(self), peer, Arc::clone(&outbox)));
         let peer_stream = PeerStream {
             outbox: Arc::clone(&outbox),
             address,
             is_up: false,
-            behind: 0,
+            log_fence: 0,
             is_silent: false,
             is_dead: false,
             is_confirmed,
-            directs_replies: false,
+            supports_reply_to: false,
             streams: 0,
             withheld: 0,
             attempt: 0,
             number: state.next_number(),
             datagrams: Arc::default(),
-            track: datagram::Track::default(),
+            tracker: datagram::SequenceTracker::default(),
             task: Some(task),
         };
         state.peer_streams.insert(peer, peer_stream);
-        state.ask(requests::Event::Linked(peer));
+        state.update_requests(requests::Event::Linked(peer));
         Some(outbox)
     }
 
@@ -173,26 +173,26 @@ impl State {
             peer_stream.outbox.discard();
             if peer_stream.is_confirmed && self.arrivals.get(peer).is_none() {
                 // What it has published never had a way here.
-                self.tell_all(peer, Some(Gap::UNKNOWN));
+                self.report_gap(peer, Some(Gap::UNKNOWN));
             }
-            self.note(Event::Unpruned(peer));
-            self.lost(peer);
-            self.ask(requests::Event::Unlinked(peer));
+            self.update_interest(Event::PeerReset(peer));
+            self.abandon_queries(peer);
+            self.update_requests(requests::Event::Unlinked(peer));
         }
         self.forget(peer);
     }
 
     /// The process of a peer has ended; its link may take a while to show it.
-    pub(crate) fn died(&mut self, peer: NodeId) {
+    pub(crate) fn mark_dead(&mut self, peer: NodeId) {
         if let Some(peer_stream) = self.peer_streams.get_mut(&peer) {
             peer_stream.is_dead = true;
         }
-        self.lost(peer);
-        self.ask(requests::Event::Unlinked(peer));
+        self.abandon_queries(peer);
+        self.update_requests(requests::Event::Unlinked(peer));
     }
 
     /// Peers have not answered in time. They are not waited for again until they answer something.
-    pub(crate) fn silent(&mut self, peers: &BTreeSet<NodeId>) {
+    pub(crate) fn mark_silent(&mut self, peers: &BTreeSet<NodeId>) {
         for peer in peers {
             if let Some(peer_stream) = self.peer_streams.get_mut(peer) {
                 peer_stream.is_silent = true;
@@ -201,9 +201,9 @@ impl State {
     }
 
     /// Nothing will be answered on the stream that was open to a peer.
-    fn lost(&mut self, peer: NodeId) {
-        self.counts.lost(peer);
-        self.questions.lost(peer);
+    fn abandon_queries(&mut self, peer: NodeId) {
+        self.counts.remove_peer(peer);
+        self.queries.remove_peer(peer);
     }
 
     /// Gives the peer stream that `outbox` belongs to, unless another one has taken its place.
@@ -214,83 +214,92 @@ impl State {
     }
 
     /// A stream is open: gives the hello that it begins with.
-    fn up(&mut self, target: &Peer, outbox: &Arc<Outbox>, links: &Links) -> Option<Hello> {
+    fn on_connected(
+        &mut self,
+        target: &Peer,
+        outbox: &Arc<Outbox>,
+        links: &Links,
+    ) -> Option<Hello> {
         let (peer, generation, attempt) = (target.id?, links.generation, self.next_number());
         let peer_stream = self.peer_stream(peer, outbox)?;
-        peer_stream.directs_replies = links.transport.version(target) >= Some(TERMS_SINCE);
+        peer_stream.supports_reply_to = links.transport.version(target) >= Some(CAPABILITIES_SINCE);
         peer_stream.attempt = attempt;
         peer_stream.is_up = true;
         peer_stream.is_silent = false;
         peer_stream.is_dead = false;
         peer_stream.streams += 1;
-        let hello =
-            Hello { generation, attempt, peer_stream: peer_stream.number, next: outbox.first() };
-        self.note(Event::Unpruned(peer));
-        self.ask(requests::Event::Up { peer, attempt });
+        let hello = Hello {
+            generation,
+            attempt,
+            peer_stream: peer_stream.number,
+            next: outbox.start_stream(),
+        };
+        self.update_interest(Event::PeerReset(peer));
+        self.update_requests(requests::Event::Up { peer, attempt });
         Some(hello)
     }
 
     /// The stream has ended, or none could be opened since `since`. Gives whether to dial again.
-    fn down(&mut self, peer: NodeId, outbox: &Arc<Outbox>, since: Instant) -> bool {
+    fn on_disconnected(&mut self, peer: NodeId, outbox: &Arc<Outbox>, since: Instant) -> bool {
         let Some(peer_stream) = self.peer_stream(peer, outbox) else { return false };
         peer_stream.is_up = false;
-        let is_hopeless = !peer_stream.is_confirmed && since.elapsed() >= UNCONFIRMED_MAX;
-        if is_hopeless {
+        let is_expired = !peer_stream.is_confirmed && since.elapsed() >= UNCONFIRMED_TIMEOUT;
+        if is_expired {
             self.unlink(peer);
         } else {
             // What is published from now on waits for the next stream, which withholds nothing.
-            self.note(Event::Unpruned(peer));
-            self.lost(peer);
-            self.ask(requests::Event::Down(peer));
+            self.update_interest(Event::PeerReset(peer));
+            self.abandon_queries(peer);
+            self.update_requests(requests::Event::Down(peer));
         }
-        !is_hopeless && outbox.is_open()
+        !is_expired && outbox.is_open()
     }
 }
 
 /// One peer stream from its beginning to its end.
 async fn run(hub: Arc<Hub>, peer: NodeId, outbox: Arc<Outbox>) {
-    let mut pause = hub.config.redial_min;
+    let mut backoff = hub.config.redial_min;
     let mut last_up = Instant::now();
     loop {
         let opened = Instant::now();
-        let ended = tokio::select! {
+        let result = tokio::select! {
             biased;
-            ended = stream(&hub, peer, &outbox) => ended,
+            result = run_stream(&hub, peer, &outbox) => result,
             () = outbox.discarded() => return,
         };
-        match ended {
+        match result {
             Ok(()) => return,
-            Err(Ended { was_up, reason }) => {
+            Err(StreamError { was_up, reason }) => {
                 tracing::debug!(%peer, was_up, "peer stream broke: {reason}");
                 if was_up {
                     last_up = Instant::now();
                     if opened.elapsed() > hub.config.redial_max {
-                        pause = hub.config.redial_min;
+                        backoff = hub.config.redial_min;
                     }
                 }
             }
         }
-        if !hub.state().down(peer, &outbox, last_up) {
+        if !hub.state().on_disconnected(peer, &outbox, last_up) {
             return;
         }
         tokio::select! {
             biased;
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(backoff) => {}
             () = outbox.ended() => return,
         }
-        pause = pause.saturating_mul(2).min(hub.config.redial_max);
+        backoff = backoff.saturating_mul(2).min(hub.config.redial_max);
     }
 }
 
 /// Why a stream ended.
-struct Ended {
+struct StreamError {
     was_up: bool,
     reason: transport::Error,
 }
 
 /// One QUIC stream of a peer stream. Gives `Ok` when there is nothing more to send.
-async fn stream(hub: &Arc<Hub>, peer: NodeId, outbox: &Arc<Outbox>) -> Result<(), Ended> {
-    let down = |reason| Ended { was_up: false, reason };
+async fn run_stream(hub: &Arc<Hub>, peer: NodeId, outbox: &Arc<Outbox>) -> Result<(), StreamError> {
+    let dial_error = |reason| StreamError { was_up: false, reason };
     let Some(links) = &hub.links else { return Ok(()) };
     let Some(address) =
         hub.state().peer_stream(peer, outbox).map(|peer_stream| peer_stream.address)
@@ -299,14 +308,14 @@ async fn stream(hub: &Arc<Hub>, peer: NodeId, outbox: &Arc<Outbox>) -> Result<()
     };
     let target = Peer { id: Some(peer), address };
     let (mut sender, mut receiver, _) =
-        links.transport.open(&target, PURPOSE).await.map_err(down)?;
-    let Some(hello) = hub.state().up(&target, outbox, links) else { return Ok(()) };
-    let ended = tokio::select! {
+        links.transport.open(&target, PURPOSE).await.map_err(dial_error)?;
+    let Some(hello) = hub.state().on_connected(&target, outbox, links) else { return Ok(()) };
+    let result = tokio::select! {
         biased;
-        ended = write(&mut sender, hello, outbox) => ended,
+        result = write(&mut sender, hello, outbox) => result,
         reason = read(&mut receiver, hub, peer, outbox) => Err(reason),
     };
-    ended.map_err(|reason| Ended { was_up: true, reason })
+    result.map_err(|reason| StreamError { was_up: true, reason })
 }
 
 /// Writes the outbox until it ends.
@@ -325,7 +334,7 @@ async fn write(
     }
     sender.finish();
     // A peer that takes longer is not waited for.
-    let _late = timeout(FINISH_MAX, sender.stopped()).await;
+    let _timed_out = timeout(FINISH_TIMEOUT, sender.stopped()).await;
     Ok(())
 }
 
@@ -344,19 +353,19 @@ async fn read(
             }
             Err(error) => return error,
         };
-        let taken = match wire::decode(frame) {
-            Ok(Frame::Control(control)) => hub.answered(peer, outbox, control),
+        let result = match wire::decode(frame) {
+            Ok(Frame::Control(control)) => hub.handle_control(peer, outbox, control),
             Ok(Frame::Reply(reply)) => {
-                hub.state().take_reply(peer, reply);
+                hub.state().on_reply(peer, reply);
                 Ok(())
             }
-            Ok(Frame::Message(_) | Frame::Request(_)) => Err(Fault::Misplaced),
+            Ok(Frame::Message(_) | Frame::Request(_)) => Err(ProtocolError::UnexpectedFrame),
             Err(error) => {
                 tracing::warn!(%peer, "broke the peer stream: {error}");
                 return transport::Error::Malformed { what: "answer on a peer stream" };
             }
         };
-        if let Err(fault) = taken {
+        if let Err(fault) = result {
             tracing::warn!(%peer, "broke the peer stream: {fault}");
             return transport::Error::Malformed { what: "answer on a peer stream" };
         }
@@ -365,29 +374,35 @@ async fn read(
 
 impl Hub {
     /// Handles a peer's answer on a peer stream.
-    fn answered(&self, peer: NodeId, outbox: &Arc<Outbox>, control: Control) -> Result<(), Fault> {
+    fn handle_control(
+        &self,
+        peer: NodeId,
+        outbox: &Arc<Outbox>,
+        control: Control,
+    ) -> Result<(), ProtocolError> {
         let limit = self.config.name_limit();
         let mut state = self.state();
         let Some(peer_stream) = state.peer_stream(peer, outbox) else { return Ok(()) };
         peer_stream.is_silent = false;
         match control {
-            Control::Counts(counts) => state.counted(peer, &counts),
+            Control::Counts(counts) => state.add_counts(peer, &counts),
             Control::Answer { id, answer, is_last } => {
-                state.questions.answered(id, peer, is_last, |answers| answers.push(answer));
+                state.queries.add_answer(id, peer, is_last, |answers| answers.push(answer));
             }
             Control::Prune { names } => {
-                effect::check(&names, limit)?;
-                state.note(Event::Pruned { peer, names });
+                actions::check_names(&names, limit)?;
+                state.update_interest(Event::Pruned { peer, names });
             }
             Control::Graft { id, names } => {
-                effect::check(&names, limit)?;
-                let actions = state.interest.handle(Event::GraftAsked { peer, id, names: &names });
-                state.carry_out(actions)?;
+                actions::check_names(&names, limit)?;
+                let actions =
+                    state.interest.handle(Event::GraftRequested { peer, id, names: &names });
+                state.execute(actions)?;
             }
-            Control::Sought { id, is_here } => {
-                state.ask(requests::Event::Sought { peer, id, is_here });
+            Control::SeekReply { id, has_responder } => {
+                state.update_requests(requests::Event::SeekReply { peer, id, has_responder });
             }
-            Control::Refused { id, refusal } => state.take_refusal(peer, id, refusal),
+            Control::Refused { id, refusal } => state.on_refusal(peer, id, refusal),
             Control::Hello(_)
             | Control::Run { .. }
             | Control::Attach { .. }
@@ -396,7 +411,7 @@ impl Hub {
             | Control::Query { .. }
             | Control::Behind { .. }
             | Control::ReplyTo { .. }
-            | Control::Seek { .. } => return Err(Fault::Misplaced),
+            | Control::Seek { .. } => return Err(ProtocolError::UnexpectedFrame),
         }
         Ok(())
     }

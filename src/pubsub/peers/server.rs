@@ -10,57 +10,57 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::arrivals::{End, StreamId};
+use super::arrivals::{SequenceError, StreamId};
 use super::wire::{self, Control, Frame, Hello, Publication, Question};
 use crate::ids::NodeId;
 use crate::pubsub::Kind;
 use crate::pubsub::hub::{Hub, State};
-use crate::pubsub::interest::effect::{Fault, WayBack};
+use crate::pubsub::interest::actions::{ProtocolError, ReturnPath};
 use crate::pubsub::interest::{Event, Name};
-use crate::pubsub::subscribers::deliver::Post;
+use crate::pubsub::subscribers::deliver::MessageRef;
 use crate::transport::{FrameReceiver, FrameSender, Inbound, Remote};
 
 /// How many bytes of answers may wait for a peer, if two messages are not larger.
-const ANSWERS_MAX: u64 = 32 * 1024 * 1024;
+const RETURN_PATH_CAPACITY: u64 = 32 * 1024 * 1024;
 /// How long a stream may take until its hello is there.
-const HELLO_MAX: Duration = Duration::from_secs(3);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 /// A publisher with a longer round trip is not left to wait for a count of zero twice.
-const FAR: Duration = Duration::from_millis(25);
+const DISTANT_RTT: Duration = Duration::from_millis(25);
 /// How many frames are taken in under one lock.
 const BATCH_MAX: usize = 128;
 
 /// Why an incoming stream is not read any further.
 #[derive(Debug, thiserror::Error)]
-enum Stop {
+enum ServeError {
     #[error(transparent)]
     Transport(#[from] crate::transport::Error),
     #[error(transparent)]
     Wire(#[from] wire::Error),
     #[error(transparent)]
-    Stream(#[from] End),
+    Stream(#[from] SequenceError),
     #[error(transparent)]
-    Fault(#[from] Fault),
+    Protocol(#[from] ProtocolError),
     #[error("a frame that a publisher does not send here")]
-    Misplaced,
+    UnexpectedFrame,
     #[error("a graft was not acknowledged within {} ms", .0.as_millis())]
-    NotGrafted(Duration),
+    GraftTimeout(Duration),
     #[error("too many answers wait for it")]
     NoSpace,
-    #[error("no hello within {} ms", HELLO_MAX.as_millis())]
+    #[error("no hello within {} ms", HELLO_TIMEOUT.as_millis())]
     NoHello,
 }
 
-impl Stop {
+impl ServeError {
     /// Tells whether the peer is at fault, and not the network.
     const fn is_fault(&self) -> bool {
         match self {
             Self::Wire(_)
-            | Self::Fault(_)
-            | Self::Misplaced
-            | Self::NotGrafted(_)
+            | Self::Protocol(_)
+            | Self::UnexpectedFrame
+            | Self::GraftTimeout(_)
             | Self::NoSpace
-            | Self::Stream(End::Backwards { .. }) => true,
-            Self::Transport(_) | Self::NoHello | Self::Stream(End::Superseded) => false,
+            | Self::Stream(SequenceError::Backwards { .. }) => true,
+            Self::Transport(_) | Self::NoHello | Self::Stream(SequenceError::Superseded) => false,
         }
     }
 }
@@ -68,47 +68,47 @@ impl Stop {
 /// Serves one incoming stream until it ends.
 pub(crate) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
     let Inbound { remote, mut sender, mut receiver, .. } = inbound;
-    let space = ANSWERS_MAX.max(hub.config.message_max.as_u64().saturating_mul(2));
-    let way_back = Arc::new(WayBack::new(space));
-    let served = tokio::select! {
+    let capacity = RETURN_PATH_CAPACITY.max(hub.config.message_max.as_u64().saturating_mul(2));
+    let return_path = Arc::new(ReturnPath::new(capacity));
+    let result = tokio::select! {
         biased;
-        stop = serve_stream(&hub, &remote, &mut receiver, &way_back) => stop,
-        stop = write(&mut sender, &way_back) => Err(stop),
-        stop = watch_grafts(&hub, remote.id, &way_back) => Err(stop),
+        result = serve_stream(&hub, &remote, &mut receiver, &return_path) => result,
+        error = write(&mut sender, &return_path) => Err(error),
+        error = watch_grafts(&hub, remote.id, &return_path) => Err(error),
         () = hub.stopped() => return,
     };
     // Replies that come later are dropped.
-    way_back.answers.discard();
-    match served {
+    return_path.outbox.discard();
+    match result {
         Ok(()) => sender.finish(),
-        Err(stop) if stop.is_fault() => {
-            tracing::warn!(peer = %remote.id, name = %remote.name, "dropped its peer stream: {stop}");
+        Err(error) if error.is_fault() => {
+            tracing::warn!(peer = %remote.id, name = %remote.name, "dropped its peer stream: {error}");
         }
-        Err(stop) => tracing::debug!(peer = %remote.id, "its peer stream ended: {stop}"),
+        Err(error) => tracing::debug!(peer = %remote.id, "its peer stream ended: {error}"),
     }
 }
 
-async fn write(sender: &mut FrameSender, way_back: &WayBack) -> Stop {
-    while let Some(mut frames) = way_back.answers.take().await {
+async fn write(sender: &mut FrameSender, return_path: &ReturnPath) -> ServeError {
+    while let Some(mut frames) = return_path.outbox.take().await {
         if let Err(error) = sender.send_all(&mut frames).await {
             return error.into();
         }
     }
-    Stop::NoSpace
+    ServeError::NoSpace
 }
 
 /// Waits until the publisher has left a graft unacknowledged for too long.
-async fn watch_grafts(hub: &Hub, publisher: NodeId, way_back: &WayBack) -> Stop {
+async fn watch_grafts(hub: &Hub, publisher: NodeId, return_path: &ReturnPath) -> ServeError {
     let limit = hub.config.graft_timeout;
     loop {
         let oldest = hub.state().interest.oldest_graft(publisher);
         if oldest.is_none() {
-            way_back.grafting.notified().await;
+            return_path.graft_queued.notified().await;
             continue;
         }
         tokio::time::sleep(limit).await;
         if hub.state().interest.oldest_graft(publisher) == oldest {
-            return Stop::NotGrafted(limit);
+            return ServeError::GraftTimeout(limit);
         }
     }
 }
@@ -117,22 +117,24 @@ async fn serve_stream(
     hub: &Arc<Hub>,
     remote: &Remote,
     receiver: &mut FrameReceiver,
-    way_back: &Arc<WayBack>,
-) -> Result<(), Stop> {
-    let hello = timeout(HELLO_MAX, receive_hello(receiver)).await.map_err(|_| Stop::NoHello)??;
+    return_path: &Arc<ReturnPath>,
+) -> Result<(), ServeError> {
+    let hello = timeout(HELLO_TIMEOUT, receive_hello(receiver))
+        .await
+        .map_err(|_| ServeError::NoHello)??;
     let Some(hello) = hello else { return Ok(()) };
-    let stream = hub.state().open(remote.id, hello, way_back)?;
+    let stream = hub.state().open(remote.id, hello, return_path)?;
     tracing::debug!(peer = %remote.id, ?hello, "accepted its peer stream");
     let is_clean = false;
-    Reader { hub, remote, stream, is_clean, way_back, stuck_at: None }.run(receiver).await
+    Reader { hub, remote, stream, is_clean, return_path, stuck_at: None }.run(receiver).await
 }
 
-async fn receive_hello(receiver: &mut FrameReceiver) -> Result<Option<Hello>, Stop> {
+async fn receive_hello(receiver: &mut FrameReceiver) -> Result<Option<Hello>, ServeError> {
     let Some(frame) = receiver.receive().await? else { return Ok(None) };
     match wire::decode(frame)? {
         Frame::Control(Control::Hello(hello)) => Ok(Some(hello)),
         Frame::Control(_) | Frame::Message(_) | Frame::Request(_) | Frame::Reply(_) => {
-            Err(Stop::Misplaced)
+            Err(ServeError::UnexpectedFrame)
         }
     }
 }
@@ -145,15 +147,15 @@ struct FrameBatch {
     /// How many subscriptions each of them reached; kept for its memory.
     reached: Vec<u64>,
     counts: Vec<(u64, u64)>,
-    names: Vec<Name>,
+    prunes: Vec<Name>,
     questions: Vec<(u64, Question)>,
     /// The position of the log for which the following frames wait.
-    behind: Option<u64>,
+    fence: Option<u64>,
 }
 
 impl FrameBatch {
     /// Tells whether a message belongs to the run.
-    fn goes_on_with(&self, publication: &Publication) -> bool {
+    fn continues_run(&self, publication: &Publication) -> bool {
         self.run.first().is_none_or(|first| {
             (first.kind, &first.channel) == (publication.kind, &publication.channel)
         })
@@ -167,22 +169,22 @@ struct Reader<'a> {
     stream: StreamId,
     /// Whether the publisher has ended it, and publishes nothing more.
     is_clean: bool,
-    way_back: &'a WayBack,
+    return_path: &'a ReturnPath,
     /// What was applied here when a wait for the log ended in vain.
     stuck_at: Option<u64>,
 }
 
 impl Reader<'_> {
-    async fn run(&mut self, receiver: &mut FrameReceiver) -> Result<(), Stop> {
+    async fn run(&mut self, receiver: &mut FrameReceiver) -> Result<(), ServeError> {
         while let Some(first) = receiver.receive().await? {
             let more = receiver.receive_ready(BATCH_MAX)?;
             let mut frames = std::iter::once(first).chain(more);
             loop {
-                let FrameBatch { questions, behind, .. } = self.take(&mut frames)?;
+                let FrameBatch { questions, fence, .. } = self.process_batch(&mut frames)?;
                 for (id, question) in questions {
                     self.answer(id, &question).await;
                 }
-                let Some(position) = behind else { break };
+                let Some(position) = fence else { break };
                 self.await_log(position).await;
             }
         }
@@ -201,36 +203,37 @@ impl Reader<'_> {
     }
 
     /// Takes in frames under one lock, up to one that says to wait, and answers their counts together; gives what is left to do.
-    fn take(&self, frames: impl Iterator<Item = Bytes>) -> Result<FrameBatch, Stop> {
+    fn process_batch(&self, frames: impl Iterator<Item = Bytes>) -> Result<FrameBatch, ServeError> {
         let mut batch = FrameBatch::default();
         let mut state = self.hub.state();
         state.arrivals.check(self.remote.id, self.stream)?;
-        let taken = self.take_frames(&mut state, frames, &mut batch);
+        let result = self.process_frames(&mut state, frames, &mut batch);
         // What was counted as received is delivered, whatever came behind it.
         self.deliver(&mut state, &mut batch);
-        let (names, counts) = (std::mem::take(&mut batch.names), std::mem::take(&mut batch.counts));
-        state.prune(self.remote.id, names);
+        let (prunes, counts) =
+            (std::mem::take(&mut batch.prunes), std::mem::take(&mut batch.counts));
+        state.prune(self.remote.id, prunes);
         drop(state);
         if !counts.is_empty() {
             // A peer that does not read its answers gets none.
-            let _full = self.way_back.answers.push_control(&Control::Counts(counts));
+            let _full = self.return_path.outbox.push_control(&Control::Counts(counts));
         }
-        taken.map(|()| batch)
+        result.map(|()| batch)
     }
 
-    fn take_frames(
+    fn process_frames(
         &self,
         state: &mut State,
         frames: impl Iterator<Item = Bytes>,
         batch: &mut FrameBatch,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), ServeError> {
         for frame in frames {
             let frame = wire::decode(frame)?;
             if let Frame::Message(publication) = frame {
-                if !batch.goes_on_with(&publication) {
+                if !batch.continues_run(&publication) {
                     self.deliver(state, batch);
                 }
-                state.arrivals.message(self.remote.id, self.stream)?;
+                state.arrivals.count_message(self.remote.id, self.stream)?;
                 batch.run.push(publication);
                 continue;
             }
@@ -240,16 +243,16 @@ impl Reader<'_> {
                     batch.questions.push((id, question));
                 }
                 Frame::Control(Control::Behind { position }) => {
-                    batch.behind = Some(position);
+                    batch.fence = Some(position);
                     break;
                 }
-                Frame::Control(control) => self.take_control(state, control)?,
+                Frame::Control(control) => self.handle_control(state, control)?,
                 // One that is meant for an earlier stream is given up already.
                 Frame::Request(request) if request.attempt == self.stream.attempt() => {
-                    state.take_request(request, &self.way_back.answers);
+                    state.on_request(request, &self.return_path.outbox);
                 }
                 Frame::Request(_) => {}
-                Frame::Message(_) | Frame::Reply(_) => return Err(Stop::Misplaced),
+                Frame::Message(_) | Frame::Reply(_) => return Err(ServeError::UnexpectedFrame),
             }
         }
         Ok(())
@@ -258,13 +261,13 @@ impl Reader<'_> {
     /// Delivers the peer's messages to one channel. When no subscriber wants one for the n-th time,
     /// its name is to be pruned.
     fn deliver(&self, state: &mut State, batch: &mut FrameBatch) {
-        let FrameBatch { run, reached, counts, names, .. } = batch;
+        let FrameBatch { run, reached, counts, prunes, .. } = batch;
         let Some(&Publication { kind, .. }) = run.first() else { return };
         reached.clear();
         reached.resize(run.len(), 0);
-        let posts: Vec<Post<'_>> = run
+        let posts: Vec<MessageRef<'_>> = run
             .iter()
-            .map(|Publication { channel, payload, position, .. }| Post {
+            .map(|Publication { channel, payload, position, .. }| MessageRef {
                 channel,
                 payload,
                 position: *position,
@@ -277,35 +280,36 @@ impl Reader<'_> {
                 counts.push((count_id, *reached));
             }
             if *reached == 0 {
-                let is_awaited = count_id != 0 && self.is_far();
-                state.unwanted(self.remote.id, (kind, &channel), is_awaited, names);
+                let is_awaited = count_id != 0 && self.is_distant();
+                state.on_unwanted(self.remote.id, (kind, &channel), is_awaited, prunes);
             }
         }
     }
 
-    fn is_far(&self) -> bool {
+    fn is_distant(&self) -> bool {
         let links = self.hub.links.as_ref();
-        links.and_then(|links| links.transport.distance(&self.remote.peer())) > Some(FAR)
+        links.and_then(|links| links.transport.min_rtt(&self.remote.peer())) > Some(DISTANT_RTT)
     }
 
-    fn take_control(&self, state: &mut State, control: Control) -> Result<(), Stop> {
+    fn handle_control(&self, state: &mut State, control: Control) -> Result<(), ServeError> {
         match control {
             Control::Run { first } => {
-                let gap = state.arrivals.run(self.remote.id, self.stream, first)?;
-                state.tell_all(self.remote.id, gap);
+                let gap = state.arrivals.start_run(self.remote.id, self.stream, first)?;
+                state.report_gap(self.remote.id, gap);
             }
             Control::Attach { id } => {
                 let Remote { id: peer, address, .. } = *self.remote;
-                if let Some(outbox) = self.hub.link_in(state, peer, address, false) {
+                if let Some(outbox) = self.hub.link_locked(state, peer, address, false) {
                     // A full outbox answers the next time it is asked.
                     let _full = outbox.push_control(&Control::Attached { id });
                 }
             }
-            Control::Attached { id } => state.attached(id, self.remote.id),
+            Control::Attached { id } => state.complete_attach(id, self.remote.id),
             Control::Seek { id, channel } => {
-                let is_here = state.requests.has(&channel);
+                let has_responder = state.requests.has_responder(&channel);
                 // A peer that does not read its answers gets none.
-                let _full = self.way_back.answers.push_control(&Control::Sought { id, is_here });
+                let _full =
+                    self.return_path.outbox.push_control(&Control::SeekReply { id, has_responder });
             }
             Control::ReplyTo { channel, reply } => {
                 if state.table.listeners(Kind::Channel, &channel) > 0 {
@@ -317,27 +321,27 @@ impl Reader<'_> {
             Control::Grafted { id, .. } => {
                 let publisher = self.remote.id;
                 let actions = state.interest.handle(Event::Acknowledged { publisher, id });
-                state.carry_out(actions)?;
+                state.execute(actions)?;
             }
             Control::Hello(_)
             | Control::Query { .. }
             | Control::Behind { .. }
             | Control::Counts(_)
             | Control::Answer { .. }
-            | Control::Sought { .. }
+            | Control::SeekReply { .. }
             | Control::Refused { .. }
             | Control::Prune { .. }
-            | Control::Graft { .. } => return Err(Stop::Misplaced),
+            | Control::Graft { .. } => return Err(ServeError::UnexpectedFrame),
         }
         Ok(())
     }
 
     async fn answer(&self, id: u64, question: &Question) {
-        let give = |answer, is_last| {
+        let emit = |answer, is_last| {
             // A peer that does not read its answers gets none.
-            self.way_back.answers.push_control(&Control::Answer { id, answer, is_last })
+            self.return_path.outbox.push_control(&Control::Answer { id, answer, is_last })
         };
-        self.hub.answer(question, give).await;
+        self.hub.answer(question, emit).await;
     }
 }
 
@@ -349,12 +353,12 @@ impl Drop for Reader<'_> {
 
 impl State {
     /// A member says that its peer stream is up.
-    fn attached(&mut self, id: u64, peer: NodeId) {
-        if self.attaching.get(&id).is_some_and(|(asked, _)| *asked == peer)
-            && let Some((_, done)) = self.attaching.remove(&id)
+    fn complete_attach(&mut self, id: u64, peer: NodeId) {
+        if self.pending_attaches.get(&id).is_some_and(|(target, _)| *target == peer)
+            && let Some((_, done)) = self.pending_attaches.remove(&id)
         {
             // The asker may have gone.
-            let _gone = done.send(());
+            let _cancelled = done.send(());
         }
     }
 }

@@ -23,13 +23,13 @@ const CONTROL: u8 = 1;
 const CHANNEL: u8 = 0;
 const SHARDED: u8 = 1;
 /// The bytes of a message's frame before the channel.
-const HEADER: usize = 1 + 1 + 8 + 8 + 4;
+const HEADER_LEN: usize = 1 + 1 + 8 + 8 + 4;
 /// The most bytes of a control frame: what one may make this node allocate stays a small multiple of it.
 const CONTROL_MAX: usize = 1024 * 1024;
 /// Lists are cut into pieces of about this many bytes, so that they fit control frames.
-pub(crate) const PIECE_MAX: usize = 256 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 256 * 1024;
 /// The most names in one prune or graft.
-pub(crate) const NAMES_MAX: usize = PIECE_MAX / 8 + 2;
+pub(crate) const NAMES_MAX: usize = CHUNK_BYTES / 8 + 2;
 
 /// Everything that goes over a peer stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub(crate) enum Control {
     /// Is there a responder to this channel? Said by the publisher, for one of its requests.
     Seek { id: u64, channel: Bytes },
     /// The answer to it.
-    Sought { id: u64, is_here: bool },
+    SeekReply { id: u64, has_responder: bool },
     /// There will be no reply to a request.
     Refused { id: u64, refusal: frame::Refusal },
     /// No subscriber here listens to these channels: do not send what is published to them.
@@ -130,7 +130,7 @@ pub(crate) enum Answer {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("message frame of {0} bytes is cut short")]
-    Short(usize),
+    Truncated(usize),
     #[error("unknown frame {0}")]
     Unknown(u8),
     #[error("control frame of {0} bytes exceeds the limit of {CONTROL_MAX} bytes")]
@@ -158,18 +158,18 @@ pub(crate) fn messages<'a>(
     channel: &[u8],
     run: impl Iterator<Item = (u64, &'a [u8])> + Clone,
 ) -> Vec<Bytes> {
-    let sizes = run.clone().map(|(_, payload)| HEADER + channel.len() + payload.len());
-    let mut all = Vec::with_capacity(sizes.clone().sum());
+    let sizes = run.clone().map(|(_, payload)| HEADER_LEN + channel.len() + payload.len());
+    let mut buffer = Vec::with_capacity(sizes.clone().sum());
     for (position, payload) in run {
-        all.extend([MESSAGE, if kind == Kind::Sharded { SHARDED } else { CHANNEL }]);
-        all.extend(count_id.to_be_bytes());
-        all.extend(position.to_be_bytes());
-        all.extend(u32::try_from(channel.len()).unwrap_or(u32::MAX).to_be_bytes());
-        all.extend_from_slice(channel);
-        all.extend_from_slice(payload);
+        buffer.extend([MESSAGE, if kind == Kind::Sharded { SHARDED } else { CHANNEL }]);
+        buffer.extend(count_id.to_be_bytes());
+        buffer.extend(position.to_be_bytes());
+        buffer.extend(u32::try_from(channel.len()).unwrap_or(u32::MAX).to_be_bytes());
+        buffer.extend_from_slice(channel);
+        buffer.extend_from_slice(payload);
     }
-    let mut all = Bytes::from(all);
-    sizes.map(|size| all.split_to(size)).collect()
+    let mut buffer = Bytes::from(buffer);
+    sizes.map(|size| buffer.split_to(size)).collect()
 }
 
 /// Encodes anything else.
@@ -183,19 +183,19 @@ pub(crate) fn control(control: &Control) -> Bytes {
 /// Decodes one frame.
 pub(crate) fn decode(mut frame: Bytes) -> Result<Frame, Error> {
     let size = frame.len();
-    match frame.try_get_u8().map_err(|_| Error::Short(size))? {
-        MESSAGE => publication(frame).ok_or(Error::Short(size)).map(Frame::Message),
+    match frame.try_get_u8().map_err(|_| Error::Truncated(size))? {
+        MESSAGE => decode_publication(frame).ok_or(Error::Truncated(size)).map(Frame::Message),
         CONTROL if size > CONTROL_MAX => Err(Error::TooLarge(size)),
         CONTROL => Ok(Frame::Control(codec::decode(&frame)?)),
         frame::REQUEST => {
-            frame::decode_request(frame).ok_or(Error::Short(size)).map(Frame::Request)
+            frame::decode_request(frame).ok_or(Error::Truncated(size)).map(Frame::Request)
         }
-        frame::REPLY => frame::decode_reply(frame).ok_or(Error::Short(size)).map(Frame::Reply),
+        frame::REPLY => frame::decode_reply(frame).ok_or(Error::Truncated(size)).map(Frame::Reply),
         other => Err(Error::Unknown(other)),
     }
 }
 
-fn publication(mut frame: Bytes) -> Option<Publication> {
+fn decode_publication(mut frame: Bytes) -> Option<Publication> {
     let kind = match frame.try_get_u8().ok()? {
         CHANNEL => Kind::Channel,
         SHARDED => Kind::Sharded,
@@ -212,20 +212,20 @@ fn publication(mut frame: Bytes) -> Option<Publication> {
 }
 
 /// Cuts a list into pieces of about [`PIECE_MAX`] bytes and no more than [`NAMES_MAX`] names; at least one, perhaps empty.
-pub(crate) fn pieces<T>(names: Vec<T>, length: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
-    let mut pieces = Vec::new();
-    let mut piece = Vec::new();
+pub(crate) fn chunks<T>(names: Vec<T>, length: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let mut chunks = Vec::new();
+    let mut chunk = Vec::new();
     let mut size = 0;
     for name in names {
-        if size > PIECE_MAX {
-            pieces.push(std::mem::take(&mut piece));
+        if size > CHUNK_BYTES {
+            chunks.push(std::mem::take(&mut chunk));
             size = 0;
         }
         size += length(&name) + size_of::<u64>();
-        piece.push(name);
+        chunk.push(name);
     }
-    pieces.push(piece);
-    pieces
+    chunks.push(chunk);
+    chunks
 }
 
 #[cfg(test)]
@@ -299,11 +299,11 @@ mod tests {
     }
 
     #[test]
-    fn as_many_names_as_there_may_be_fit_a_frame() {
+    fn largest_chunk_fits_a_frame() {
         for length in [0, 1, 7, 1_000, 512 * 1024] {
             let name = (Kind::Channel, Bytes::from(vec![7; length]));
             let names = vec![name; (1 << 20) / length.max(8)];
-            for names in pieces(names, |(_, name)| name.len()) {
+            for names in chunks(names, |(_, name)| name.len()) {
                 assert!(names.len() <= NAMES_MAX, "{}", names.len());
                 assert!(decode(control(&Control::Graft { id: u64::MAX, names })).is_ok());
             }
@@ -313,15 +313,15 @@ mod tests {
     #[test]
     fn large_lists_go_in_pieces_that_fit() {
         let names: Vec<Bytes> = (0..20).map(|_| Bytes::from(vec![7; 64 * 1024])).collect();
-        let pieces = pieces(names.clone(), Bytes::len);
-        assert!(pieces.len() > 1);
-        assert_eq!(pieces.concat(), names);
-        for piece in pieces {
-            let answer = Answer::Names(piece);
+        let chunks = chunks(names.clone(), Bytes::len);
+        assert!(chunks.len() > 1);
+        assert_eq!(chunks.concat(), names);
+        for chunk in chunks {
+            let answer = Answer::Names(chunk);
             let frame = control(&Control::Answer { id: 1, answer, is_last: false });
             assert!(decode(frame).is_ok());
         }
-        assert_eq!(super::pieces(Vec::new(), Bytes::len), [Vec::<Bytes>::new()]);
+        assert_eq!(super::chunks(Vec::new(), Bytes::len), [Vec::<Bytes>::new()]);
     }
 
     proptest! {

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use crate::command::glob::Glob;
 use crate::pubsub::Kind;
 use crate::pubsub::hub::Hub;
-use crate::pubsub::peers::wire::{Answer, PIECE_MAX, Question};
+use crate::pubsub::peers::wire::{Answer, CHUNK_BYTES, Question};
 
 /// How many names are looked at under one lock.
-const SLICE: usize = 1024;
+const NAMES_PER_LOCK: usize = 1024;
 
 impl Hub {
     /// Answers a question in pieces that fit frames, at least one, and gives each of them with whether it is the last one to
@@ -23,7 +23,7 @@ impl Hub {
     pub(crate) async fn answer(
         &self,
         question: &Question,
-        mut give: impl FnMut(Answer, bool) -> bool,
+        mut emit: impl FnMut(Answer, bool) -> bool,
     ) {
         match question {
             Question::Counts { kind, channels } => {
@@ -32,7 +32,7 @@ impl Hub {
                     let count = |channel: &Bytes| state.table.listeners(*kind, channel) as u64;
                     channels.iter().map(count).collect()
                 };
-                give(Answer::Counts(counts), true);
+                emit(Answer::Counts(counts), true);
             }
             Question::Receivers { names } => {
                 let mut counts = Vec::with_capacity(names.len());
@@ -42,10 +42,10 @@ impl Hub {
                     counts.push(count);
                     tokio::task::coop::consume_budget().await;
                 }
-                give(Answer::Counts(counts), true);
+                emit(Answer::Counts(counts), true);
             }
             Question::Names { kind, pattern } => {
-                self.answer_names(*kind, pattern.as_deref(), give).await;
+                self.answer_names(*kind, pattern.as_deref(), emit).await;
             }
         }
     }
@@ -54,29 +54,29 @@ impl Hub {
         &self,
         kind: Kind,
         pattern: Option<&[u8]>,
-        mut give: impl FnMut(Answer, bool) -> bool,
+        mut emit: impl FnMut(Answer, bool) -> bool,
     ) {
         let glob = pattern.map(Glob::new);
-        let (mut piece, mut size, mut end) = (Vec::new(), 0, usize::MAX);
+        let (mut chunk, mut size, mut end) = (Vec::new(), 0, usize::MAX);
         while end > 0 {
-            let (names, from) = self.state().table.names_before(kind, end, SLICE);
+            let (names, from) = self.state().table.names_before(kind, end, NAMES_PER_LOCK);
             end = from;
             for name in names {
                 if glob.as_ref().is_some_and(|glob| !glob.matches(&name)) {
                     continue;
                 }
-                if size > PIECE_MAX {
-                    if !give(Answer::Names(std::mem::take(&mut piece)), false) {
+                if size > CHUNK_BYTES {
+                    if !emit(Answer::Names(std::mem::take(&mut chunk)), false) {
                         return;
                     }
                     size = 0;
                 }
                 size += name.len() + size_of::<u64>();
-                piece.push(name);
+                chunk.push(name);
             }
             // Messages, and the sending of the pieces so far, come first.
             tokio::task::yield_now().await;
         }
-        give(Answer::Names(piece), true);
+        emit(Answer::Names(chunk), true);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::gather::Gathered;
+use super::gather::Aggregate;
 use super::tally::Tally;
 use crate::ids::NodeId;
 use crate::pubsub::Reach;
@@ -15,11 +15,11 @@ use crate::pubsub::hub::{Hub, State};
 
 impl State {
     /// Takes in a peer's counts, each with the id of its run.
-    pub(crate) fn counted(&mut self, peer: NodeId, counts: &[(u64, u64)]) {
+    pub(crate) fn add_counts(&mut self, peer: NodeId, counts: &[(u64, u64)]) {
         for run in counts.chunk_by(|one, next| one.0 == next.0) {
             let Some((id, _)) = run.first() else { continue };
             let counts = run.iter().map(|(_, count)| *count);
-            self.counts.take(*id, peer, |tally| tally.add(peer, counts));
+            self.counts.add_with(*id, peer, |tally| tally.add(peer, counts));
         }
     }
 }
@@ -33,20 +33,20 @@ pub(crate) struct Counts {
 
 #[derive(Debug)]
 enum Stage {
-    Known(Gathered<Tally>),
-    Asked(Asked),
+    Ready(Aggregate<Tally>),
+    Pending(PendingCounts),
 }
 
 /// Counts under way. Dropped, they are not waited for any more.
 #[derive(Debug)]
-struct Asked {
+struct PendingCounts {
     hub: Arc<Hub>,
     id: u64,
-    tally: oneshot::Receiver<Gathered<Tally>>,
+    tally: oneshot::Receiver<Aggregate<Tally>>,
     deadline: Instant,
 }
 
-impl Drop for Asked {
+impl Drop for PendingCounts {
     fn drop(&mut self) {
         // None when it has ended already.
         let _given_up = self.hub.state().counts.give_up(self.id);
@@ -59,16 +59,19 @@ impl Counts {
         hub: &Arc<Hub>,
         state: &mut State,
         id: u64,
-        begun: Gathered<Tally>,
+        initial: Aggregate<Tally>,
     ) -> Self {
-        let len = begun.sum.sums.len();
-        if begun.sum.open.is_empty() {
-            return Self { len, stage: Stage::Known(begun) };
+        let len = initial.sum.sums.len();
+        if initial.sum.pending.is_empty() {
+            return Self { len, stage: Stage::Ready(initial) };
         }
-        let peers = begun.sum.open.iter().map(|(peer, _)| *peer).collect();
-        let tally = state.counts.begin(id, begun, peers);
+        let peers = initial.sum.pending.iter().map(|(peer, _)| *peer).collect();
+        let tally = state.counts.begin(id, initial, peers);
         let deadline = Instant::now() + hub.config.count_timeout;
-        Self { len, stage: Stage::Asked(Asked { hub: Arc::clone(hub), id, tally, deadline }) }
+        Self {
+            len,
+            stage: Stage::Pending(PendingCounts { hub: Arc::clone(hub), id, tally, deadline }),
+        }
     }
 
     /// How many messages there are.
@@ -77,32 +80,35 @@ impl Counts {
     }
 
     /// Waits for the count of each message, no longer than `count_timeout`.
-    pub(crate) async fn each(self) -> Vec<u64> {
+    pub(crate) async fn wait_all(self) -> Vec<u64> {
         let len = self.len;
-        self.known().await.map_or_else(|| vec![0; len], |known| known.sum.sums)
+        self.wait().await.map_or_else(|| vec![0; len], |result| result.sum.sums)
     }
 
     /// The same for a run of one message.
-    pub(in crate::pubsub) async fn only(self) -> Reach {
-        let known = self.known().await;
-        let count = known.as_ref().and_then(|known| known.sum.sums.first().copied());
-        Reach { count: count.unwrap_or(0), is_whole: known.is_some_and(|known| known.is_whole) }
+    pub(in crate::pubsub) async fn wait_one(self) -> Reach {
+        let result = self.wait().await;
+        let count = result.as_ref().and_then(|result| result.sum.sums.first().copied());
+        Reach {
+            count: count.unwrap_or(0),
+            is_whole: result.is_some_and(|result| result.is_complete),
+        }
     }
 
-    async fn known(self) -> Option<Gathered<Tally>> {
-        let mut asked = match self.stage {
-            Stage::Known(known) => return Some(known),
-            Stage::Asked(asked) => asked,
+    async fn wait(self) -> Option<Aggregate<Tally>> {
+        let mut pending = match self.stage {
+            Stage::Ready(result) => return Some(result),
+            Stage::Pending(pending) => pending,
         };
-        if let Ok(Ok(known)) = timeout_at(asked.deadline, &mut asked.tally).await {
-            return Some(known);
+        if let Ok(Ok(result)) = timeout_at(pending.deadline, &mut pending.tally).await {
+            return Some(result);
         }
-        let mut state = asked.hub.state();
-        let Some((sum, silent)) = state.counts.give_up(asked.id) else {
+        let mut state = pending.hub.state();
+        let Some((sum, silent)) = state.counts.give_up(pending.id) else {
             // It has come between the deadline and the lock.
-            return asked.tally.try_recv().ok();
+            return pending.tally.try_recv().ok();
         };
-        state.silent(&silent);
-        Some(Gathered { sum, is_whole: false })
+        state.mark_silent(&silent);
+        Some(Aggregate { sum, is_complete: false })
     }
 }

@@ -11,35 +11,35 @@ use crate::ids::NodeId;
 
 /// Questions under way. `A` is what the answers add up to.
 #[derive(Debug)]
-pub(crate) struct Gather<A> {
+pub(crate) struct Collector<A> {
     last_id: u64,
-    waits: BTreeMap<u64, Wait<A>>,
+    queries: BTreeMap<u64, Query<A>>,
 }
 
 #[derive(Debug)]
-struct Wait<A> {
+struct Query<A> {
     sum: A,
     /// Whether no peer that was to be asked is missing so far.
-    is_whole: bool,
-    left: BTreeSet<NodeId>,
-    done: oneshot::Sender<Gathered<A>>,
+    is_complete: bool,
+    remaining: BTreeSet<NodeId>,
+    done: oneshot::Sender<Aggregate<A>>,
 }
 
 /// What answers added up to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Gathered<A> {
+pub(crate) struct Aggregate<A> {
     pub(crate) sum: A,
     /// Whether every peer has answered that there is; otherwise there may be more.
-    pub(crate) is_whole: bool,
+    pub(crate) is_complete: bool,
 }
 
-impl<A> Default for Gather<A> {
+impl<A> Default for Collector<A> {
     fn default() -> Self {
-        Self { last_id: 0, waits: BTreeMap::new() }
+        Self { last_id: 0, queries: BTreeMap::new() }
     }
 }
 
-impl<A> Gather<A> {
+impl<A> Collector<A> {
     /// Gives an id that was not given before; never zero.
     pub(crate) const fn next_id(&mut self) -> u64 {
         self.last_id += 1;
@@ -50,69 +50,70 @@ impl<A> Gather<A> {
     pub(crate) fn begin(
         &mut self,
         id: u64,
-        begun: Gathered<A>,
+        initial: Aggregate<A>,
         peers: BTreeSet<NodeId>,
-    ) -> oneshot::Receiver<Gathered<A>> {
+    ) -> oneshot::Receiver<Aggregate<A>> {
         let (done, receiver) = oneshot::channel();
-        let Gathered { sum, is_whole } = begun;
-        self.waits.insert(id, Wait { sum, is_whole, left: peers, done });
-        self.settle(id);
+        let Aggregate { sum, is_complete } = initial;
+        self.queries.insert(id, Query { sum, is_complete, remaining: peers, done });
+        self.finish_if_done(id);
         receiver
     }
 
     /// Takes an answer, or a piece of one if it is not the last. An answer that no query waits for
     /// is ignored.
-    pub(crate) fn answered(
+    pub(crate) fn add_answer(
         &mut self,
         id: u64,
         peer: NodeId,
         is_last: bool,
         add: impl FnOnce(&mut A),
     ) {
-        self.take(id, peer, |sum| {
+        self.add_with(id, peer, |sum| {
             add(sum);
             is_last
         });
     }
 
     /// The same, where `add` tells whether the piece was the last.
-    pub(crate) fn take(&mut self, id: u64, peer: NodeId, add: impl FnOnce(&mut A) -> bool) {
-        let Some(wait) = self.waits.get_mut(&id) else { return };
-        if wait.left.contains(&peer) && add(&mut wait.sum) {
-            wait.left.remove(&peer);
-            self.settle(id);
+    pub(crate) fn add_with(&mut self, id: u64, peer: NodeId, add: impl FnOnce(&mut A) -> bool) {
+        let Some(query) = self.queries.get_mut(&id) else { return };
+        if query.remaining.contains(&peer) && add(&mut query.sum) {
+            query.remaining.remove(&peer);
+            self.finish_if_done(id);
         }
     }
 
     /// No answer will come from `peer` any more.
-    pub(crate) fn lost(&mut self, peer: NodeId) {
-        let waiting: Vec<u64> = self.waits.keys().copied().collect();
-        for id in waiting {
-            if let Some(wait) = self.waits.get_mut(&id)
-                && wait.left.remove(&peer)
+    pub(crate) fn remove_peer(&mut self, peer: NodeId) {
+        let ids: Vec<u64> = self.queries.keys().copied().collect();
+        for id in ids {
+            if let Some(query) = self.queries.get_mut(&id)
+                && query.remaining.remove(&peer)
             {
-                wait.is_whole = false;
-                self.settle(id);
+                query.is_complete = false;
+                self.finish_if_done(id);
             }
         }
     }
 
     /// Ends a question; gives what has come so far and who has not answered. None when it has ended before.
     pub(crate) fn give_up(&mut self, id: u64) -> Option<(A, BTreeSet<NodeId>)> {
-        self.waits.remove(&id).map(|wait| (wait.sum, wait.left))
+        self.queries.remove(&id).map(|query| (query.sum, query.remaining))
     }
 
     /// Gives how many questions are under way.
     pub(crate) fn len(&self) -> usize {
-        self.waits.len()
+        self.queries.len()
     }
 
-    fn settle(&mut self, id: u64) {
-        if self.waits.get(&id).is_some_and(|wait| wait.left.is_empty())
-            && let Some(wait) = self.waits.remove(&id)
+    fn finish_if_done(&mut self, id: u64) {
+        if self.queries.get(&id).is_some_and(|query| query.remaining.is_empty())
+            && let Some(query) = self.queries.remove(&id)
         {
             // The asker may have gone.
-            let _gone = wait.done.send(Gathered { sum: wait.sum, is_whole: wait.is_whole });
+            let _cancelled =
+                query.done.send(Aggregate { sum: query.sum, is_complete: query.is_complete });
         }
     }
 }
@@ -129,38 +130,38 @@ mod tests {
         NodeId::from_random(id)
     }
 
-    const fn whole(sum: u64) -> Gathered<u64> {
-        Gathered { sum, is_whole: true }
+    const fn complete(sum: u64) -> Aggregate<u64> {
+        Aggregate { sum, is_complete: true }
     }
 
     #[test]
     fn last_answer_ends_the_question() {
-        let mut gather = Gather::<u64>::default();
-        let id = gather.next_id();
-        let mut sum = gather.begin(id, whole(1), peers(&[1, 2]));
-        gather.answered(id, node(1), true, |sum| *sum += 10);
-        gather.answered(id, node(1), true, |sum| *sum += 10);
-        gather.answered(id, node(3), true, |sum| *sum += 100);
+        let mut collector = Collector::<u64>::default();
+        let id = collector.next_id();
+        let mut sum = collector.begin(id, complete(1), peers(&[1, 2]));
+        collector.add_answer(id, node(1), true, |sum| *sum += 10);
+        collector.add_answer(id, node(1), true, |sum| *sum += 10);
+        collector.add_answer(id, node(3), true, |sum| *sum += 100);
         assert!(sum.try_recv().is_err());
-        gather.answered(id, node(2), false, |sum| *sum += 10);
-        gather.answered(id, node(2), true, |sum| *sum += 10);
-        assert_eq!(sum.try_recv(), Ok(whole(31)));
-        assert_eq!(gather.len(), 0);
-        let begun = Gathered { sum: 5, is_whole: false };
-        assert_eq!(gather.begin(gather.last_id, begun, peers(&[])).try_recv(), Ok(begun));
+        collector.add_answer(id, node(2), false, |sum| *sum += 10);
+        collector.add_answer(id, node(2), true, |sum| *sum += 10);
+        assert_eq!(sum.try_recv(), Ok(complete(31)));
+        assert_eq!(collector.len(), 0);
+        let initial = Aggregate { sum: 5, is_complete: false };
+        assert_eq!(collector.begin(collector.last_id, initial, peers(&[])).try_recv(), Ok(initial));
     }
 
     #[test]
     fn lost_peer_is_not_waited_for() {
-        let mut gather = Gather::<u64>::default();
-        let (one, other) = (gather.next_id(), gather.next_id());
-        let mut first = gather.begin(one, whole(0), peers(&[1]));
-        let mut second = gather.begin(other, whole(0), peers(&[1, 2]));
-        gather.lost(node(1));
-        assert_eq!(first.try_recv(), Ok(Gathered { sum: 0, is_whole: false }));
+        let mut collector = Collector::<u64>::default();
+        let (one, other) = (collector.next_id(), collector.next_id());
+        let mut first = collector.begin(one, complete(0), peers(&[1]));
+        let mut second = collector.begin(other, complete(0), peers(&[1, 2]));
+        collector.remove_peer(node(1));
+        assert_eq!(first.try_recv(), Ok(Aggregate { sum: 0, is_complete: false }));
         assert!(second.try_recv().is_err());
-        gather.answered(other, node(2), false, |sum| *sum += 7);
-        assert_eq!(gather.give_up(other), Some((7, peers(&[2]))));
-        assert_eq!(gather.give_up(other), None);
+        collector.add_answer(other, node(2), false, |sum| *sum += 7);
+        assert_eq!(collector.give_up(other), Some((7, peers(&[2]))));
+        assert_eq!(collector.give_up(other), None);
     }
 }

@@ -1,7 +1,7 @@
 //! Questions to all nodes, such as how many subscribers received a message, and their answers.
 
 pub(super) mod answer;
-pub(super) mod ask;
+pub(super) mod broadcast;
 pub(super) mod count;
 pub(super) mod gather;
 pub(super) mod reach;

@@ -37,7 +37,7 @@ impl PubSub {
         channel: &[u8],
         payload: Bytes,
     ) -> Result<impl Future<Output = Reach> + Send + use<>, Error> {
-        Ok(self.hub().publish(kind, channel, payload, true)?.only())
+        Ok(self.hub().publish(kind, channel, payload, true)?.wait_one())
     }
 
     /// The same for a call whose receiver publishes one reply to `reply`. That reply reaches this node and the receiver's, and no other.
@@ -47,7 +47,7 @@ impl PubSub {
         payload: Bytes,
         reply: Bytes,
     ) -> Result<impl Future<Output = Reach> + Send + use<>, Error> {
-        Ok(self.hub().publish_call(channel, payload, reply)?.only())
+        Ok(self.hub().publish_call(channel, payload, reply)?.wait_one())
     }
 
     /// Asks how many subscribers in the cluster listen to each of `channels` by its name, and whether these are all.

@@ -12,20 +12,22 @@ use crate::ids::NodeId;
 pub(crate) struct Tally {
     pub(crate) sums: Vec<u64>,
     /// The places in `sums`, in the order of the peers' ids.
-    pub(crate) open: Vec<(NodeId, Range<usize>)>,
+    pub(crate) pending: Vec<(NodeId, Range<usize>)>,
 }
 
 impl Tally {
     /// Adds a peer's next answers. Tells whether it has answered everything.
     pub(crate) fn add(&mut self, peer: NodeId, counts: impl Iterator<Item = u64>) -> bool {
-        let found = self.open.binary_search_by_key(&peer, |(id, _)| *id);
-        let Some((_, open)) = found.ok().and_then(|at| self.open.get_mut(at)) else { return true };
-        for (count, place) in counts.zip(&mut *open) {
-            if let Some(sum) = self.sums.get_mut(place) {
+        let position = self.pending.binary_search_by_key(&peer, |(id, _)| *id);
+        let Some((_, pending)) = position.ok().and_then(|at| self.pending.get_mut(at)) else {
+            return true;
+        };
+        for (count, index) in counts.zip(&mut *pending) {
+            if let Some(sum) = self.sums.get_mut(index) {
                 *sum = sum.saturating_add(count);
             }
         }
-        open.start == open.end
+        pending.start == pending.end
     }
 }
 
@@ -36,7 +38,7 @@ mod tests {
     #[test]
     fn a_peer_answers_in_pieces_and_only_what_it_was_sent() {
         let [one, other] = [1, 2].map(NodeId::from_random);
-        let mut tally = Tally { sums: vec![1; 3], open: vec![(one, 0..3), (other, 0..1)] };
+        let mut tally = Tally { sums: vec![1; 3], pending: vec![(one, 0..3), (other, 0..1)] };
         assert!(!tally.add(one, [10, 20].into_iter()));
         assert!(tally.add(other, [100, 200].into_iter()));
         assert!(tally.add(one, [u64::MAX, 40].into_iter()));

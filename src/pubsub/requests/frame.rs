@@ -38,7 +38,7 @@ pub(in crate::pubsub) struct Reply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::pubsub) enum Refusal {
     /// The channel has no responder here, so the request was not delivered.
-    Nobody,
+    NoResponder,
     /// The responders are too busy; none of them got the request.
     Busy { waiting: u64, limit: u64, is_bytes: bool },
     /// The responder has dropped the request.

@@ -17,7 +17,7 @@ use crate::pubsub::peers::outbox::Outbox;
 pub(super) struct Inbox {
     pub(super) channel: Bytes,
     backlog: Mutex<Backlog>,
-    arrival: Notify,
+    notify: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -39,33 +39,33 @@ pub(super) struct QueuedRequest {
 #[derive(Clone, Debug)]
 pub(super) enum Origin {
     /// To a caller on this node.
-    Here { id: u64 },
+    Local { id: u64 },
     /// To a peer, on the way back of the stream that the request came by.
-    Peer { answers: Arc<Outbox>, id: u64 },
+    Peer { outbox: Arc<Outbox>, id: u64 },
 }
 
 impl Inbox {
     pub(super) fn new(channel: Bytes) -> Self {
-        Self { channel, backlog: Mutex::default(), arrival: Notify::new() }
+        Self { channel, backlog: Mutex::default(), notify: Notify::new() }
     }
 
     /// Appends a request.
-    pub(super) fn push(&self, waiting: QueuedRequest) {
-        self.backlog.lock().requests.push_back(waiting);
-        self.arrival.notify_one();
+    pub(super) fn push(&self, queued: QueuedRequest) {
+        self.backlog.lock().requests.push_back(queued);
+        self.notify.notify_one();
     }
 
     /// Takes the oldest request if there is one, and tells whether more may come.
     fn try_take(&self) -> (Option<QueuedRequest>, bool) {
         let mut backlog = self.backlog.lock();
-        let waiting = backlog.requests.pop_front();
-        let (is_more, is_closed) = (!backlog.requests.is_empty(), backlog.is_closed);
+        let queued = backlog.requests.pop_front();
+        let (has_more, is_closed) = (!backlog.requests.is_empty(), backlog.is_closed);
         drop(backlog);
-        if is_more || is_closed {
+        if has_more || is_closed {
             // Several tasks may wait for requests of one responder, and several arrivals wake one of them only.
-            self.arrival.notify_one();
+            self.notify.notify_one();
         }
-        (waiting, is_closed)
+        (queued, is_closed)
     }
 
     /// Waits for a request; none when the queue is closed.
@@ -75,8 +75,8 @@ impl Inbox {
     pub(super) async fn take(&self) -> Option<QueuedRequest> {
         loop {
             match self.try_take() {
-                (None, false) => self.arrival.notified().await,
-                (waiting, _) => return waiting,
+                (None, false) => self.notify.notified().await,
+                (queued, _) => return queued,
             }
         }
     }
@@ -85,9 +85,9 @@ impl Inbox {
     pub(super) fn close(&self) -> VecDeque<QueuedRequest> {
         let mut backlog = self.backlog.lock();
         backlog.is_closed = true;
-        let waiting = std::mem::take(&mut backlog.requests);
+        let queued = std::mem::take(&mut backlog.requests);
         drop(backlog);
-        self.arrival.notify_one();
-        waiting
+        self.notify.notify_one();
+        queued
     }
 }

@@ -10,10 +10,10 @@
 //! on peer streams and queues. Invariant: if an error says that a request reached no responder, it
 //! never reaches one later.
 
-mod asking;
 mod error;
 pub(super) mod frame;
 mod inbox;
+mod pending;
 mod responder;
 mod responders;
 mod routes;
@@ -29,28 +29,28 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-pub(super) use self::asking::Event;
-use self::asking::{Action, Asking, ResponderSite};
 pub use self::error::{RequestError, Unit};
 use self::frame::Refusal;
 use self::inbox::{Inbox, Origin, QueuedRequest};
+pub(super) use self::pending::Event;
+use self::pending::{Action, PendingRequests, ResponderSite};
 pub use self::responder::{Request, Responder};
 use self::responders::{Choice, ResponderId, Responders};
 use super::hub::{Hub, State};
 use super::peers::outbox::Outbox;
 use super::peers::wire::Control;
-use super::subscribers::deliver::own;
+use super::subscribers::deliver::detach;
 use super::{Config, Error};
 use crate::ids::NodeId;
 
 /// What a request weighs at its responder beside its bytes.
 const OVERHEAD: u64 = 256;
 /// How much of the way back is kept for what is said beside replies.
-const RESERVE: u64 = 256 * 1024;
+const CONTROL_RESERVE: u64 = 256 * 1024;
 
 /// The requests and responders of this node.
 pub(super) struct Requests {
-    asking: Asking,
+    pending: PendingRequests,
     responders: Responders,
     calls: BTreeMap<u64, oneshot::Sender<Result<Bytes, RequestError>>>,
     inboxes: BTreeMap<ResponderId, Arc<Inbox>>,
@@ -59,7 +59,7 @@ pub(super) struct Requests {
 impl Requests {
     pub(super) fn new(config: &Config) -> Self {
         Self {
-            asking: Asking::new(asking::Limits::of(config)),
+            pending: PendingRequests::new(pending::Limits::of(config)),
             responders: Responders::new(responders::Limits::of(config)),
             calls: BTreeMap::new(),
             inboxes: BTreeMap::new(),
@@ -67,37 +67,37 @@ impl Requests {
     }
 
     /// Tells whether a channel has a responder on this node.
-    pub(super) fn has(&self, channel: &[u8]) -> bool {
+    pub(super) fn has_responder(&self, channel: &[u8]) -> bool {
         self.responders.has(channel)
     }
 
     /// Gives how many requests of this node are under way, and how many responders it has.
     pub(super) fn counts(&self) -> (usize, usize) {
-        (self.asking.len(), self.responders.len())
+        (self.pending.len(), self.responders.len())
     }
 }
 
 impl fmt::Debug for Requests {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (asking, responders) = self.counts();
+        let (pending, responders) = self.counts();
         f.debug_struct("Requests")
-            .field("asking", &asking)
+            .field("asking", &pending)
             .field("responders", &responders)
             .finish()
     }
 }
 
 /// A request under way. Dropped, it is not waited for any more.
-struct Calling {
+struct RequestHandle {
     hub: Arc<Hub>,
     id: u64,
     reply: oneshot::Receiver<Result<Bytes, RequestError>>,
 }
 
-impl Calling {
+impl RequestHandle {
     /// Ends the request, unless it has ended.
     fn give_up(&mut self, waited: Duration) -> Result<Bytes, RequestError> {
-        let was_sent = self.hub.state().requests.asking.was_sent(self.id);
+        let was_sent = self.hub.state().requests.pending.was_sent(self.id);
         // Between the deadline and the lock it may have come after all.
         match (self.reply.try_recv(), was_sent) {
             (Ok(result), _) => result,
@@ -108,11 +108,11 @@ impl Calling {
     }
 }
 
-impl Drop for Calling {
+impl Drop for RequestHandle {
     fn drop(&mut self) {
         let mut state = self.hub.state();
         if state.requests.calls.remove(&self.id).is_some() {
-            state.ask(Event::GivenUp { id: self.id });
+            state.update_requests(Event::Cancelled { id: self.id });
         }
     }
 }
@@ -123,16 +123,20 @@ impl Hub {
         self: &Arc<Self>,
         channel: &[u8],
         payload: Bytes,
-        time: Duration,
+        limit: Duration,
     ) -> Result<Bytes, RequestError> {
-        let mut calling = self.call(channel, payload)?;
-        match timeout(time, &mut calling.reply).await {
+        let mut handle = self.call(channel, payload)?;
+        match timeout(limit, &mut handle.reply).await {
             Ok(Ok(result)) => result,
-            Ok(Err(_)) | Err(_) => calling.give_up(time),
+            Ok(Err(_)) | Err(_) => handle.give_up(limit),
         }
     }
 
-    fn call(self: &Arc<Self>, channel: &[u8], payload: Bytes) -> Result<Calling, RequestError> {
+    fn call(
+        self: &Arc<Self>,
+        channel: &[u8],
+        payload: Bytes,
+    ) -> Result<RequestHandle, RequestError> {
         let (size, limit) = (channel.len() as u64, self.config.name_limit());
         if size > limit {
             return Err(RequestError::NameTooLong { size, limit });
@@ -144,19 +148,19 @@ impl Hub {
         }
         let (done, reply) = oneshot::channel();
         let channel = Bytes::copy_from_slice(channel);
-        let payload = own(&payload);
+        let payload = detach(&payload);
         let mut state = self.state();
         if state.is_stopped {
             return Err(RequestError::Closed { was_sent: false });
         }
-        if let Some(refusal) = state.requests.asking.refusal(size) {
+        if let Some(refusal) = state.requests.pending.check_limits(size) {
             return Err(refusal);
         }
         let id = state.next_number();
         state.requests.calls.insert(id, done);
-        state.ask(Event::Asked { id, channel, payload });
+        state.update_requests(Event::Asked { id, channel, payload });
         drop(state);
-        Ok(Calling { hub: Arc::clone(self), id, reply })
+        Ok(RequestHandle { hub: Arc::clone(self), id, reply })
     }
 
     /// Opens a responder.
@@ -175,20 +179,20 @@ impl Hub {
 
 impl State {
     /// Lets the requests of this node take in what happened, and does what follows.
-    pub(super) fn ask(&mut self, event: Event) {
-        let mut actions = VecDeque::from(self.requests.asking.handle(event));
+    pub(super) fn update_requests(&mut self, event: Event) {
+        let mut actions = VecDeque::from(self.requests.pending.handle(event));
         while let Some(action) = actions.pop_front() {
-            if let Some(event) = self.act(action) {
-                actions.extend(self.requests.asking.handle(event));
+            if let Some(event) = self.execute_action(action) {
+                actions.extend(self.requests.pending.handle(event));
             }
         }
     }
 
-    fn act(&mut self, action: Action) -> Option<Event> {
+    fn execute_action(&mut self, action: Action) -> Option<Event> {
         match action {
-            Action::Give { id, channel, payload } => {
-                let refusal = self.give(&channel, payload, Origin::Here { id })?;
-                Some(Event::Refused { place: ResponderSite::Here, id, refusal })
+            Action::Dispatch { id, channel, payload } => {
+                let refusal = self.dispatch(&channel, payload, Origin::Local { id })?;
+                Some(Event::Refused { site: ResponderSite::Local, id, refusal })
             }
             Action::Seek { peer, id, channel } => {
                 if let Some(peer_stream) = self.peer_streams.get(&peer) {
@@ -203,13 +207,13 @@ impl State {
                 if outbox.push_frame(frame) {
                     return None;
                 }
-                let (waiting, limit) = (outbox.fill().bytes, outbox.limit());
+                let (waiting, limit) = (outbox.stats().bytes, outbox.limit());
                 Some(Event::LinkFull { peer, id, waiting, limit })
             }
             Action::End { id, result } => {
                 if let Some(done) = self.requests.calls.remove(&id) {
                     // Who asked may have gone.
-                    let _gone = done.send(result);
+                    let _cancelled = done.send(result);
                 }
                 None
             }
@@ -217,7 +221,7 @@ impl State {
     }
 
     /// Hands a request to a responder of this node; gives the reason when none can have it.
-    fn give(&mut self, channel: &[u8], payload: Bytes, origin: Origin) -> Option<Refusal> {
+    fn dispatch(&mut self, channel: &[u8], payload: Bytes, origin: Origin) -> Option<Refusal> {
         let size = OVERHEAD + (channel.len() + payload.len()) as u64;
         let requests = &mut self.requests;
         match requests.responders.choose(channel, size) {
@@ -230,49 +234,49 @@ impl State {
                 let is_bytes = unit == Unit::Bytes;
                 Some(Refusal::Busy { waiting, limit, is_bytes })
             }
-            Choice::Nobody => Some(Refusal::Nobody),
+            Choice::NoResponder => Some(Refusal::NoResponder),
         }
     }
 
     /// Tells who asked that there is no reply.
-    fn turn_away(&mut self, origin: Origin, refusal: Refusal) {
+    fn reject(&mut self, origin: Origin, refusal: Refusal) {
         match origin {
-            Origin::Here { id } => {
-                self.ask(Event::Refused { place: ResponderSite::Here, id, refusal })
+            Origin::Local { id } => {
+                self.update_requests(Event::Refused { site: ResponderSite::Local, id, refusal })
             }
-            Origin::Peer { answers, id } => refuse(&answers, id, refusal),
+            Origin::Peer { outbox, id } => refuse(&outbox, id, refusal),
         }
     }
 
     /// Takes in a peer's request, which came on a stream whose way back is `answers`.
-    pub(super) fn take_request(&mut self, request: frame::Request, answers: &Arc<Outbox>) {
+    pub(super) fn on_request(&mut self, request: frame::Request, outbox: &Arc<Outbox>) {
         let frame::Request { id, channel, payload, .. } = request;
-        let payload = own(&payload);
-        let origin = Origin::Peer { answers: Arc::clone(answers), id };
-        if let Some(refusal) = self.give(&channel, payload, origin) {
-            refuse(answers, id, refusal);
+        let payload = detach(&payload);
+        let origin = Origin::Peer { outbox: Arc::clone(outbox), id };
+        if let Some(refusal) = self.dispatch(&channel, payload, origin) {
+            refuse(outbox, id, refusal);
         }
     }
 
     /// Takes in a peer's reply.
-    pub(super) fn take_reply(&mut self, peer: NodeId, reply: frame::Reply) {
+    pub(super) fn on_reply(&mut self, peer: NodeId, reply: frame::Reply) {
         let frame::Reply { id, payload } = reply;
-        let payload = own(&payload);
-        self.ask(Event::Replied { place: ResponderSite::At(peer), id, payload });
+        let payload = detach(&payload);
+        self.update_requests(Event::Replied { site: ResponderSite::Peer(peer), id, payload });
     }
 
     /// Takes in a peer's word that there is no reply.
-    pub(super) fn take_refusal(&mut self, peer: NodeId, id: u64, refusal: Refusal) {
-        self.ask(Event::Refused { place: ResponderSite::At(peer), id, refusal });
+    pub(super) fn on_refusal(&mut self, peer: NodeId, id: u64, refusal: Refusal) {
+        self.update_requests(Event::Refused { site: ResponderSite::Peer(peer), id, refusal });
     }
 
     /// Ends all requests and responders.
     pub(super) fn stop_requests(&mut self) {
-        self.ask(Event::Stopped);
+        self.update_requests(Event::Stopped);
         for (responder, inbox) in std::mem::take(&mut self.requests.inboxes) {
             self.requests.responders.close(responder);
-            for waiting in inbox.close() {
-                self.turn_away(waiting.origin, Refusal::Nobody);
+            for queued in inbox.close() {
+                self.reject(queued.origin, Refusal::NoResponder);
             }
         }
     }
@@ -280,17 +284,17 @@ impl State {
 
 /// Tells a peer that there is no reply. One that reads so little that not even this can wait for it loses its stream, and so
 /// learns that replies are missing.
-fn refuse(answers: &Outbox, id: u64, refusal: Refusal) {
-    if !answers.push_control(&Control::Refused { id, refusal }) {
-        answers.discard();
+fn refuse(outbox: &Outbox, id: u64, refusal: Refusal) {
+    if !outbox.push_control(&Control::Refused { id, refusal }) {
+        outbox.discard();
     }
 }
 
 /// Sends a reply on the way back, or the reason why it does not fit.
-fn reply(answers: &Outbox, id: u64, payload: &[u8]) {
+fn reply(outbox: &Outbox, id: u64, payload: &[u8]) {
     let size = payload.len() as u64;
-    let space = answers.limit().saturating_sub(answers.fill().bytes).saturating_sub(RESERVE);
-    if size > space || !answers.push_frame(frame::reply(id, payload)) {
-        refuse(answers, id, Refusal::TooLarge { size, limit: space });
+    let space = outbox.limit().saturating_sub(outbox.stats().bytes).saturating_sub(CONTROL_RESERVE);
+    if size > space || !outbox.push_frame(frame::reply(id, payload)) {
+        refuse(outbox, id, Refusal::TooLarge { size, limit: space });
     }
 }

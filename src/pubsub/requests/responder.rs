@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::asking::{Event, ResponderSite};
 use super::frame::Refusal;
 use super::inbox::{Inbox, Origin, QueuedRequest};
+use super::pending::{Event, ResponderSite};
 use super::responders::ResponderId;
 use crate::pubsub::Error;
 use crate::pubsub::hub::Hub;
@@ -41,8 +41,8 @@ impl Responder {
     /// Safe: a request is taken only when it is returned.
     pub async fn next(&self) -> Option<Request> {
         let QueuedRequest { payload, size, origin } = self.inbox.take().await?;
-        let ticket = Ticket { hub: Arc::clone(&self.hub), responder: self.id, size, origin };
-        Some(Request { channel: self.inbox.channel.clone(), payload, ticket: Some(ticket) })
+        let handle = ReplyHandle { hub: Arc::clone(&self.hub), responder: self.id, size, origin };
+        Some(Request { channel: self.inbox.channel.clone(), payload, handle: Some(handle) })
     }
 }
 
@@ -59,8 +59,8 @@ impl Drop for Responder {
         state.requests.inboxes.remove(&self.id);
         for QueuedRequest { payload, origin, .. } in self.inbox.close() {
             // Another responder of this node may take it.
-            if let Some(refusal) = state.give(&self.inbox.channel, payload, origin.clone()) {
-                state.turn_away(origin, refusal);
+            if let Some(refusal) = state.dispatch(&self.inbox.channel, payload, origin.clone()) {
+                state.reject(origin, refusal);
             }
         }
     }
@@ -70,11 +70,11 @@ impl Drop for Responder {
 pub struct Request {
     channel: Bytes,
     payload: Bytes,
-    ticket: Option<Ticket>,
+    handle: Option<ReplyHandle>,
 }
 
 /// The right to answer once.
-struct Ticket {
+struct ReplyHandle {
     hub: Arc<Hub>,
     responder: ResponderId,
     size: u64,
@@ -99,31 +99,31 @@ impl Request {
     /// # Errors
     /// [`Error::MessageTooLarge`]; who asked is told, too.
     pub fn reply(mut self, payload: Bytes) -> Result<(), Error> {
-        let Some(ticket) = self.ticket.take() else { return Ok(()) };
-        let (size, limit) = (payload.len() as u64, ticket.hub.config.message_max.as_u64());
+        let Some(handle) = self.handle.take() else { return Ok(()) };
+        let (size, limit) = (payload.len() as u64, handle.hub.config.message_max.as_u64());
         if size > limit {
-            ticket.answer(Err(Refusal::TooLarge { size, limit }));
+            handle.answer(Err(Refusal::TooLarge { size, limit }));
             return Err(Error::MessageTooLarge { size, limit });
         }
-        ticket.answer(Ok(payload));
+        handle.answer(Ok(payload));
         Ok(())
     }
 }
 
-impl Ticket {
+impl ReplyHandle {
     fn answer(self, answer: Result<Bytes, Refusal>) {
         let mut state = self.hub.state();
-        state.requests.responders.done(self.responder, self.size);
+        state.requests.responders.release(self.responder, self.size);
         match (self.origin, answer) {
-            (Origin::Here { id }, Ok(payload)) => {
-                state.ask(Event::Replied { place: ResponderSite::Here, id, payload });
+            (Origin::Local { id }, Ok(payload)) => {
+                state.update_requests(Event::Replied { site: ResponderSite::Local, id, payload });
             }
-            (Origin::Peer { answers, id }, Ok(payload)) => {
+            (Origin::Peer { outbox, id }, Ok(payload)) => {
                 // A large reply is copied; not under the lock.
                 drop(state);
-                super::reply(&answers, id, &payload);
+                super::reply(&outbox, id, &payload);
             }
-            (origin, Err(refusal)) => state.turn_away(origin, refusal),
+            (origin, Err(refusal)) => state.reject(origin, refusal),
         }
     }
 }
@@ -137,8 +137,8 @@ impl fmt::Debug for Request {
 
 impl Drop for Request {
     fn drop(&mut self) {
-        if let Some(ticket) = self.ticket.take() {
-            ticket.answer(Err(Refusal::Declined));
+        if let Some(handle) = self.handle.take() {
+            handle.answer(Err(Refusal::Declined));
         }
     }
 }

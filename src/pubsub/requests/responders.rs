@@ -43,21 +43,21 @@ pub(super) enum Choice {
     /// There are some, and all have as much as they may.
     Busy { waiting: u64, limit: u64, unit: Unit },
     /// There is none.
-    Nobody,
+    NoResponder,
 }
 
 /// The responders of this node.
 #[derive(Debug)]
 pub(super) struct Responders {
     limits: Limits,
-    channels: IndexMap<Bytes, Turns>,
+    channels: IndexMap<Bytes, RoundRobin>,
     loads: BTreeMap<ResponderId, Load>,
     last_id: u64,
 }
 
 /// The responders of one channel.
 #[derive(Debug, Default)]
-struct Turns {
+struct RoundRobin {
     responders: Vec<ResponderId>,
     next: usize,
 }
@@ -99,9 +99,9 @@ impl Responders {
     /// Removes a responder with all that it has to answer.
     pub(super) fn close(&mut self, responder: ResponderId) {
         let Some(load) = self.loads.remove(&responder) else { return };
-        let Some(turns) = self.channels.get_mut(&load.channel) else { return };
-        turns.responders.retain(|other| *other != responder);
-        if turns.responders.is_empty() {
+        let Some(group) = self.channels.get_mut(&load.channel) else { return };
+        group.responders.retain(|other| *other != responder);
+        if group.responders.is_empty() {
             self.channels.swap_remove(&load.channel);
         }
     }
@@ -113,18 +113,18 @@ impl Responders {
 
     /// Chooses who gets a request of `size` bytes.
     pub(super) fn choose(&mut self, channel: &[u8], size: u64) -> Choice {
-        let Some(turns) = self.channels.get_mut(channel) else { return Choice::Nobody };
-        let count = turns.responders.len();
-        let mut busy = Choice::Nobody;
+        let Some(group) = self.channels.get_mut(channel) else { return Choice::NoResponder };
+        let count = group.responders.len();
+        let mut busy = Choice::NoResponder;
         for step in 0..count {
-            let at = (turns.next + step) % count;
-            let Some(id) = turns.responders.get(at).copied() else { break };
+            let at = (group.next + step) % count;
+            let Some(id) = group.responders.get(at).copied() else { break };
             let Some(load) = self.loads.get_mut(&id) else { break };
-            match self.limits.judge(load, size) {
+            match self.limits.check(load, size) {
                 None => {
                     load.requests += 1;
                     load.bytes = load.bytes.saturating_add(size);
-                    turns.next = at + 1;
+                    group.next = at + 1;
                     return Choice::Chosen(id);
                 }
                 Some(reason) => busy = reason,
@@ -134,7 +134,7 @@ impl Responders {
     }
 
     /// Takes an answered request from a responder's load.
-    pub(super) fn done(&mut self, responder: ResponderId, size: u64) {
+    pub(super) fn release(&mut self, responder: ResponderId, size: u64) {
         if let Some(load) = self.loads.get_mut(&responder) {
             load.requests = load.requests.saturating_sub(1);
             load.bytes = load.bytes.saturating_sub(size);
@@ -149,7 +149,7 @@ impl Responders {
 
 impl Limits {
     /// Tells why a responder can take no request of `size` bytes. One that has nothing to do takes any.
-    fn judge(&self, load: &Load, size: u64) -> Option<Choice> {
+    fn check(&self, load: &Load, size: u64) -> Option<Choice> {
         let (waiting, limit) = (load.requests, self.requests);
         if waiting >= limit {
             return Some(Choice::Busy { waiting, limit, unit: Unit::Requests });
@@ -169,14 +169,14 @@ mod tests {
     #[test]
     fn responders_of_a_channel_take_turns() {
         let mut responders = Responders::new(LIMITS);
-        assert_eq!(responders.choose(b"c", 1), Choice::Nobody);
+        assert_eq!(responders.choose(b"c", 1), Choice::NoResponder);
         let (one, two) = (responders.open(b"c").unwrap(), responders.open(b"c").unwrap());
         let other = responders.open(b"d").unwrap();
-        let turns = [one, two, one, two].map(Choice::Chosen);
-        assert_eq!(turns.map(|_| responders.choose(b"c", 1)), turns);
+        let expected = [one, two, one, two].map(Choice::Chosen);
+        assert_eq!(expected.map(|_| responders.choose(b"c", 1)), expected);
         let busy = Choice::Busy { waiting: 2, limit: 2, unit: Unit::Requests };
         assert_eq!(responders.choose(b"c", 1), busy);
-        responders.done(two, 1);
+        responders.release(two, 1);
         assert_eq!(responders.choose(b"c", 1), Choice::Chosen(two));
         responders.close(two);
         assert_eq!(responders.choose(b"c", 1), busy);
@@ -192,12 +192,12 @@ mod tests {
         assert_eq!(responders.choose(b"c", 1_000), Choice::Chosen(one));
         let busy = Choice::Busy { waiting: 1_000, limit: 100, unit: Unit::Bytes };
         assert_eq!(responders.choose(b"c", 1), busy);
-        responders.done(one, 1_000);
+        responders.release(one, 1_000);
         assert_eq!(responders.choose(b"c", 1), Choice::Chosen(one));
     }
 
     #[test]
-    fn there_are_no_more_than_the_limit() {
+    fn responder_count_is_bounded() {
         let mut responders = Responders::new(LIMITS);
         let first = responders.open(b"c").unwrap();
         (0..2).for_each(|_| assert!(responders.open(b"c").is_ok()));

@@ -27,7 +27,7 @@ pub(super) struct Routes {
 #[derive(Debug)]
 struct Route {
     node: NodeId,
-    used: u64,
+    last_used: u64,
 }
 
 impl Routes {
@@ -35,10 +35,10 @@ impl Routes {
     pub(super) fn get(&mut self, channel: &[u8]) -> Option<NodeId> {
         let route = self.by_channel.get_mut(channel)?;
         self.last_use += 1;
-        if let Some(name) = self.by_use.remove(&route.used) {
+        if let Some(name) = self.by_use.remove(&route.last_used) {
             self.by_use.insert(self.last_use, name);
         }
-        route.used = self.last_use;
+        route.last_used = self.last_use;
         Some(route.node)
     }
 
@@ -48,7 +48,7 @@ impl Routes {
         self.last_use += 1;
         self.bytes += channel.len();
         self.by_use.insert(self.last_use, channel.clone());
-        self.by_channel.insert(channel.clone(), Route { node, used: self.last_use });
+        self.by_channel.insert(channel.clone(), Route { node, last_used: self.last_use });
         while self.by_channel.len() > COUNT_MAX || self.bytes > BYTES_MAX {
             let Some((_, oldest)) = self.by_use.pop_first() else { break };
             self.by_channel.swap_remove(&oldest);
@@ -57,7 +57,7 @@ impl Routes {
     }
 
     /// Forgets a route if it leads to this node.
-    pub(super) fn refute(&mut self, channel: &[u8], node: NodeId) {
+    pub(super) fn invalidate(&mut self, channel: &[u8], node: NodeId) {
         if self.by_channel.get(channel).is_some_and(|route| route.node == node) {
             self.remove(channel);
         }
@@ -65,7 +65,7 @@ impl Routes {
 
     fn remove(&mut self, channel: &[u8]) {
         if let Some(route) = self.by_channel.swap_remove(channel) {
-            self.by_use.remove(&route.used);
+            self.by_use.remove(&route.last_used);
             self.bytes = self.bytes.saturating_sub(channel.len());
         }
     }
@@ -76,7 +76,7 @@ impl Routes {
         self.by_channel.retain(|channel, route| {
             let is_kept = route.node != node;
             if !is_kept {
-                by_use.remove(&route.used);
+                by_use.remove(&route.last_used);
                 *bytes = bytes.saturating_sub(channel.len());
             }
             is_kept
@@ -129,9 +129,9 @@ mod tests {
         routes.insert(&name(0), node(6));
         routes.forget(node(5));
         assert_eq!((routes.get(b"c0"), routes.get(b"c2")), (Some(node(6)), None));
-        routes.refute(b"c0", node(5));
+        routes.invalidate(b"c0", node(5));
         assert!(routes.get(b"c0").is_some());
-        routes.refute(b"c0", node(6));
+        routes.invalidate(b"c0", node(6));
         assert!(routes.get(b"c0").is_none());
         check(&routes);
     }

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::deliver::Post;
+use super::deliver::MessageRef;
 use crate::pubsub::{Cause, Draft, Error, Kind, PubSub};
 
 impl PubSub {
@@ -23,16 +23,16 @@ impl PubSub {
         }
         let mut state = self.hub().state();
         if is_own {
-            state.logged = position;
+            state.logged_position = position;
         }
-        state.deliver(*kind, Post { channel, payload, position });
+        state.deliver(*kind, MessageRef { channel, payload, position });
         Ok(())
     }
 
     /// Lets each subscriber of this node know that messages of log entries are missing.
     pub(crate) fn announce_logged_lost(&self, count: Option<u64>) {
         let state = self.hub().state();
-        state.table.listening().for_each(|listener| listener.queue.lost(Cause::Links, count));
+        state.table.active().for_each(|listener| listener.queue.report_loss(Cause::Links, count));
     }
 
     /// Refuses a message that is too large.
@@ -42,7 +42,7 @@ impl PubSub {
 
     /// Gives a message to the listeners of this node alone; gives how many subscriptions it reached.
     pub fn announce(&self, channel: &[u8], payload: Bytes) -> u64 {
-        let post = Post { channel, payload: &payload, position: 0 };
+        let post = MessageRef { channel, payload: &payload, position: 0 };
         self.hub().state().deliver(Kind::Channel, post)
     }
 
@@ -51,18 +51,20 @@ impl PubSub {
     /// is unknown. Cost: O(subscriptions of this node).
     pub fn announce_lost(&self, prefixes: &[&[u8]], count: Option<u64>) {
         let state = self.hub().state();
-        let meant = state.table.who(|kind, name| prefixes.iter().any(|p| may_be(kind, name, p)));
-        meant.for_each(|listener| listener.queue.lost(Cause::Keyspace, count));
+        let affected = state
+            .table
+            .listeners_where(|kind, name| prefixes.iter().any(|p| may_match(kind, name, p)));
+        affected.for_each(|listener| listener.queue.report_loss(Cause::Keyspace, count));
     }
 }
 
 /// Tells whether a subscription may be to a channel that begins with `prefix`: by a pattern, as far as it has no signs.
-fn may_be(kind: Kind, name: &[u8], prefix: &[u8]) -> bool {
-    let is_sign = |byte: &u8| matches!(byte, b'*' | b'?' | b'[' | b'\\');
-    match (kind, name.iter().position(is_sign)) {
+fn may_match(kind: Kind, name: &[u8], prefix: &[u8]) -> bool {
+    let is_meta = |byte: &u8| matches!(byte, b'*' | b'?' | b'[' | b'\\');
+    match (kind, name.iter().position(is_meta)) {
         (Kind::Sharded, _) => false,
-        (Kind::Pattern, Some(signs)) => {
-            let common = signs.min(prefix.len());
+        (Kind::Pattern, Some(literal_len)) => {
+            let common = literal_len.min(prefix.len());
             name.get(..common) == prefix.get(..common)
         }
         (Kind::Pattern, None) | (Kind::Channel, _) => name.starts_with(prefix),
@@ -75,10 +77,10 @@ mod tests {
     use crate::pubsub::{Config, Delivery, Lost};
 
     #[test]
-    fn only_who_may_be_meant_is_told_what_is_missing() {
+    fn loss_is_reported_only_to_matching_subscribers() {
         let pubsub = PubSub::local(Config::default());
         let prefixes: [&[u8]; 2] = [b"__a@", b"__b@"];
-        for (kind, name, is_told) in [
+        for (kind, name, is_match) in [
             (Kind::Channel, "__a@x", true),
             (Kind::Channel, "__a@", true),
             (Kind::Channel, "__a", false),
@@ -98,13 +100,13 @@ mod tests {
             pubsub.announce_lost(&prefixes, Some(2));
             pubsub.announce_lost(&prefixes, Some(3));
             pubsub.announce_lost(&prefixes, None);
-            let mut told = Vec::new();
+            let mut reports = Vec::new();
             while let Some(delivery) = subscriber.try_receive().unwrap() {
-                told.push(delivery);
+                reports.push(delivery);
             }
             let lost = |count| Delivery::Lost(Lost { cause: Cause::Keyspace, count });
-            let expected = if is_told { vec![lost(Some(5)), lost(None)] } else { Vec::new() };
-            assert_eq!(told, expected, "{kind:?} {name}");
+            let expected = if is_match { vec![lost(Some(5)), lost(None)] } else { Vec::new() };
+            assert_eq!(reports, expected, "{kind:?} {name}");
         }
     }
 }

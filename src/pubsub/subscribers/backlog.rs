@@ -22,7 +22,7 @@ use crate::pubsub::{Kind, Message};
 /// How many empty places are left alone however few messages there are.
 const GAPS_MIN: usize = 32;
 /// An empty queue with space for more than this gives its memory back.
-const SPACE_MAX: usize = 256;
+const IDLE_CAPACITY_MAX: usize = 256;
 
 /// What waits.
 #[derive(Debug, Default)]
@@ -30,11 +30,11 @@ pub(crate) struct Backlog {
     strict: VecDeque<Entry>,
     loose: VecDeque<LooseSlot>,
     /// The number of the first place of `loose`; those behind it are numbered on.
-    first_place: u64,
+    first_slot: u64,
     gaps: usize,
     latest: IndexMap<Key, u64>,
     /// How many entries were pushed.
-    arrivals: u64,
+    pushed: u64,
     /// The bytes of `strict`, with bookkeeping.
     pub(crate) strict_bytes: u64,
     /// The bytes of all, with bookkeeping.
@@ -68,8 +68,8 @@ impl QueuedMessage {
 
 #[derive(Debug)]
 struct Entry {
-    arrival: u64,
-    waiting: QueuedMessage,
+    sequence: u64,
+    queued: QueuedMessage,
 }
 
 /// A place in `loose`; empty when its message was replaced.
@@ -97,27 +97,27 @@ impl Key {
 
 impl Backlog {
     /// Appends a message that is never dropped.
-    pub(crate) fn push_strict(&mut self, waiting: QueuedMessage) {
-        let entry = self.enter(waiting);
-        self.strict_bytes = self.strict_bytes.saturating_add(entry.waiting.cost());
+    pub(crate) fn push_strict(&mut self, queued: QueuedMessage) {
+        let entry = self.add_entry(queued);
+        self.strict_bytes = self.strict_bytes.saturating_add(entry.queued.cost());
         self.strict.push_back(entry);
     }
 
     /// Appends a message that may be dropped, and if `is_latest`, may be replaced.
-    pub(crate) fn push_loose(&mut self, waiting: QueuedMessage, is_latest: bool) {
-        let entry = self.enter(waiting);
+    pub(crate) fn push_loose(&mut self, queued: QueuedMessage, is_latest: bool) {
+        let entry = self.add_entry(queued);
         if is_latest {
-            let number = self.first_place + self.loose.len() as u64;
-            self.latest.insert(Key::of(&entry.waiting.message), number);
+            let number = self.first_slot + self.loose.len() as u64;
+            self.latest.insert(Key::of(&entry.queued.message), number);
         }
         self.loose.push_back(LooseSlot { entry: Some(entry), is_latest });
     }
 
-    fn enter(&mut self, waiting: QueuedMessage) -> Entry {
-        self.arrivals += 1;
-        self.bytes = self.bytes.saturating_add(waiting.cost());
-        self.published = self.published.saturating_add(waiting.published());
-        Entry { arrival: self.arrivals, waiting }
+    fn add_entry(&mut self, queued: QueuedMessage) -> Entry {
+        self.pushed += 1;
+        self.bytes = self.bytes.saturating_add(queued.cost());
+        self.published = self.published.saturating_add(queued.published());
+        Entry { sequence: self.pushed, queued }
     }
 
     /// Takes out the message that waits of the same subscription and channel, if one does, and has `newer` stand for it.
@@ -126,28 +126,28 @@ impl Backlog {
             return false;
         }
         let Some(number) = self.latest.swap_remove(&Key::of(&newer.message)) else { return false };
-        let at = usize::try_from(number - self.first_place).ok();
-        let place = at.and_then(|at| self.loose.get_mut(at)).map(std::mem::take);
-        let entry = place.and_then(|place| place.entry).expect("what is indexed waits");
-        let older = entry.waiting;
-        self.leave(&older);
+        let at = usize::try_from(number - self.first_slot).ok();
+        let slot = at.and_then(|at| self.loose.get_mut(at)).map(std::mem::take);
+        let entry = slot.and_then(|slot| slot.entry).expect("what is indexed waits");
+        let older = entry.queued;
+        self.deduct(&older);
         newer.message.replaced = older.published();
         newer.due = newer.due.map(|due| older.due.map_or(due, |older| older.min(due)));
         self.gaps += 1;
         if self.gaps > GAPS_MIN + self.loose.len() / 2 {
-            self.close_gaps();
+            self.compact();
         }
         true
     }
 
     /// Moves the messages together. Takes as many steps as there were replacements since the last time, and a few.
-    fn close_gaps(&mut self) {
-        self.loose.retain(|place| place.entry.is_some());
+    fn compact(&mut self) {
+        self.loose.retain(|slot| slot.entry.is_some());
         self.gaps = 0;
         self.latest.clear();
-        for (number, place) in (self.first_place..).zip(&self.loose) {
-            if let Some(entry) = place.entry.as_ref().filter(|_| place.is_latest) {
-                self.latest.insert(Key::of(&entry.waiting.message), number);
+        for (number, slot) in (self.first_slot..).zip(&self.loose) {
+            if let Some(entry) = slot.entry.as_ref().filter(|_| slot.is_latest) {
+                self.latest.insert(Key::of(&entry.queued.message), number);
             }
         }
     }
@@ -161,7 +161,7 @@ impl Backlog {
     /// Tells whether the oldest message may be dropped; none when nothing waits.
     fn is_loose_next(&mut self) -> Option<bool> {
         let loose = self.loose_front();
-        let strict = self.strict.front().map(|entry| entry.arrival);
+        let strict = self.strict.front().map(|entry| entry.sequence);
         match (strict, loose) {
             (None, None) => None,
             (Some(strict), Some(loose)) => Some(loose < strict),
@@ -175,62 +175,62 @@ impl Backlog {
             true => self.loose.front()?.entry.as_ref(),
             false => self.strict.front(),
         };
-        entry.map(|entry| &entry.waiting)
+        entry.map(|entry| &entry.queued)
     }
 
     /// Takes the oldest message.
     pub(crate) fn pop(&mut self) -> Option<Message> {
-        let waiting = match self.is_loose_next()? {
+        let queued = match self.is_loose_next()? {
             true => self.pop_loose(),
             false => self.pop_strict(),
         };
         self.shrink();
-        waiting.map(|waiting| waiting.message)
+        queued.map(|queued| queued.message)
     }
 
     fn pop_strict(&mut self) -> Option<QueuedMessage> {
-        let Entry { waiting, .. } = self.strict.pop_front()?;
-        self.strict_bytes = self.strict_bytes.saturating_sub(waiting.cost());
-        self.leave(&waiting);
-        Some(waiting)
+        let Entry { queued, .. } = self.strict.pop_front()?;
+        self.strict_bytes = self.strict_bytes.saturating_sub(queued.cost());
+        self.deduct(&queued);
+        Some(queued)
     }
 
     /// Takes the first place of `loose`, which holds a message: see [`Backlog::loose_front`].
     fn pop_loose(&mut self) -> Option<QueuedMessage> {
         let LooseSlot { entry, is_latest } = self.loose.pop_front()?;
-        self.first_place += 1;
-        let Entry { waiting, .. } = entry?;
+        self.first_slot += 1;
+        let Entry { queued, .. } = entry?;
         if is_latest {
-            self.latest.swap_remove(&Key::of(&waiting.message));
+            self.latest.swap_remove(&Key::of(&queued.message));
         }
-        self.leave(&waiting);
-        Some(waiting)
+        self.deduct(&queued);
+        Some(queued)
     }
 
     /// Brings the oldest message of `loose` to its front, and gives when it came.
     fn loose_front(&mut self) -> Option<u64> {
         loop {
             match self.loose.front()? {
-                LooseSlot { entry: Some(entry), .. } => return Some(entry.arrival),
+                LooseSlot { entry: Some(entry), .. } => return Some(entry.sequence),
                 LooseSlot { entry: None, .. } => {
                     self.loose.pop_front();
-                    self.first_place += 1;
+                    self.first_slot += 1;
                     self.gaps = self.gaps.saturating_sub(1);
                 }
             }
         }
     }
 
-    fn leave(&mut self, waiting: &QueuedMessage) {
-        self.bytes = self.bytes.saturating_sub(waiting.cost());
-        self.published = self.published.saturating_sub(waiting.published());
+    fn deduct(&mut self, queued: &QueuedMessage) {
+        self.bytes = self.bytes.saturating_sub(queued.cost());
+        self.published = self.published.saturating_sub(queued.published());
     }
 
     fn shrink(&mut self) {
-        if self.strict.is_empty() && self.strict.capacity() > SPACE_MAX {
+        if self.strict.is_empty() && self.strict.capacity() > IDLE_CAPACITY_MAX {
             self.strict = VecDeque::new();
         }
-        if self.loose.is_empty() && self.loose.capacity() > SPACE_MAX {
+        if self.loose.is_empty() && self.loose.capacity() > IDLE_CAPACITY_MAX {
             self.loose = VecDeque::new();
             self.latest = IndexMap::new();
         }
@@ -248,7 +248,7 @@ impl Backlog {
 
     /// Gives how many places there are, the empty ones too.
     #[cfg(test)]
-    pub(crate) fn places(&self) -> usize {
+    pub(crate) fn slot_count(&self) -> usize {
         self.strict.len() + self.loose.len()
     }
 }

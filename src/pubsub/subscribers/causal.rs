@@ -59,16 +59,16 @@ pub(crate) struct CausalGate {
     wait_max: Duration,
     is_causal: AtomicBool,
     /// The highest position that was waited for in vain, and what was applied then.
-    given_up: Mutex<Option<(u64, u64)>>,
+    timed_out: Mutex<Option<(u64, u64)>>,
 }
 
 /// What is to be done with the head of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// It goes, and the state has what its publisher had written.
-    Go,
+    Deliver,
     /// It goes, and the state has not.
-    GoAhead,
+    DeliverAhead,
     /// It waits.
     Wait(Wait),
 }
@@ -82,8 +82,8 @@ pub(crate) struct Wait {
 
 impl CausalGate {
     pub(crate) fn new(positions: Arc<dyn Positions>, wait_max: Duration) -> Self {
-        let (is_causal, given_up) = (AtomicBool::new(false), Mutex::default());
-        Self { positions, wait_max, is_causal, given_up }
+        let (is_causal, timed_out) = (AtomicBool::new(false), Mutex::default());
+        Self { positions, wait_max, is_causal, timed_out }
     }
 
     pub(crate) fn set_causal(&self, is_causal: bool) {
@@ -96,31 +96,31 @@ impl CausalGate {
 
     /// Gives until when a message that comes now may wait; none when it need not wait at all.
     pub(crate) fn due(&self, position: u64) -> Option<Instant> {
-        let waits = position > 0 && self.is_causal() && position > self.positions.applied();
-        waits.then(|| Instant::now() + self.wait_max)
+        let must_wait = position > 0 && self.is_causal() && position > self.positions.applied();
+        must_wait.then(|| Instant::now() + self.wait_max)
     }
 
     /// Judges the head of the queue, by what [`CausalGate::due`] said of it.
-    pub(crate) fn judge(&self, position: u64, due: Option<Instant>) -> Verdict {
+    pub(crate) fn check(&self, position: u64, due: Option<Instant>) -> Verdict {
         let Some(until) = due.filter(|_| self.is_causal()) else {
-            return Verdict::Go;
+            return Verdict::Deliver;
         };
         let applied = self.positions.applied();
         if applied >= position {
-            return Verdict::Go;
+            return Verdict::Deliver;
         }
-        let mut given_up = self.given_up.lock();
+        let mut timed_out = self.timed_out.lock();
         // While nothing moves, who has waited for a position in vain does not wait for it again.
-        let before =
-            given_up.filter(|(_, then)| *then == applied).map_or(0, |(position, _)| position);
-        if position <= before {
-            return Verdict::GoAhead;
+        let skip_up_to =
+            timed_out.filter(|(_, then)| *then == applied).map_or(0, |(position, _)| position);
+        if position <= skip_up_to {
+            return Verdict::DeliverAhead;
         }
         if until > Instant::now() {
             return Verdict::Wait(Wait { position, until });
         }
-        *given_up = Some((position, applied));
-        Verdict::GoAhead
+        *timed_out = Some((position, applied));
+        Verdict::DeliverAhead
     }
 
     /// Waits until the head is to be judged again.

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::queue::Pushed;
+use super::queue::PushOutcome;
 use super::table::SubscriberId;
 use crate::pubsub::hub::{Listener, State};
 use crate::pubsub::interest::Event;
@@ -16,7 +16,7 @@ const COPY_MAX: usize = 16 * 1024;
 
 /// A message on its way to listeners.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Post<'a> {
+pub(crate) struct MessageRef<'a> {
     pub(crate) channel: &'a [u8],
     pub(crate) payload: &'a Bytes,
     /// The log position of the last write of its publisher's node.
@@ -24,26 +24,27 @@ pub(crate) struct Post<'a> {
 }
 
 /// Copies the channel and the small payloads of a run into one piece of memory.
-fn own_run(channel: &[u8], run: &[Post<'_>]) -> (Bytes, Vec<Bytes>) {
+fn detach_run(channel: &[u8], run: &[MessageRef<'_>]) -> (Bytes, Vec<Bytes>) {
     let payloads = || run.iter().map(|post| post.payload);
     let small = || payloads().filter(|payload| payload.len() < COPY_MAX);
-    let mut all = Vec::with_capacity(channel.len() + small().map(Bytes::len).sum::<usize>());
-    all.extend_from_slice(channel);
-    small().for_each(|payload| all.extend_from_slice(payload));
-    let mut all = Bytes::from(all);
-    let channel = all.split_to(channel.len());
-    let own = |it: &Bytes| if it.len() < COPY_MAX { all.split_to(it.len()) } else { it.clone() };
-    (channel, payloads().map(own).collect())
+    let mut buffer = Vec::with_capacity(channel.len() + small().map(Bytes::len).sum::<usize>());
+    buffer.extend_from_slice(channel);
+    small().for_each(|payload| buffer.extend_from_slice(payload));
+    let mut buffer = Bytes::from(buffer);
+    let channel = buffer.split_to(channel.len());
+    let split =
+        |it: &Bytes| if it.len() < COPY_MAX { buffer.split_to(it.len()) } else { it.clone() };
+    (channel, payloads().map(split).collect())
 }
 
 /// Gives a payload that does not keep a much larger buffer alive.
-pub(crate) fn own(payload: &Bytes) -> Bytes {
+pub(crate) fn detach(payload: &Bytes) -> Bytes {
     if payload.len() < COPY_MAX { Bytes::copy_from_slice(payload) } else { payload.clone() }
 }
 
 impl State {
     /// Delivers a message to the listeners of this node; gives how many subscriptions it reached.
-    pub(crate) fn deliver(&mut self, kind: Kind, post: Post<'_>) -> u64 {
+    pub(crate) fn deliver(&mut self, kind: Kind, post: MessageRef<'_>) -> u64 {
         let mut reached = [0];
         self.deliver_run(kind, &[post], &mut reached);
         let [reached] = reached;
@@ -51,20 +52,20 @@ impl State {
     }
 
     /// Delivers messages to one channel, in their order; adds to `reached` how many subscriptions each of them reached.
-    pub(crate) fn deliver_run(&mut self, kind: Kind, run: &[Post<'_>], reached: &mut [u64]) {
-        let Some(Post { channel, .. }) = run.first() else { return };
+    pub(crate) fn deliver_run(&mut self, kind: Kind, run: &[MessageRef<'_>], reached: &mut [u64]) {
+        let Some(MessageRef { channel, .. }) = run.first() else { return };
         let mut owned = None;
         let mut overflowed: Vec<SubscriberId> = Vec::new();
         let mut delivered = 0;
-        self.table.matching(kind, channel, |found| {
-            let Listener { queue, policy } = found.listener;
-            let (channel, payloads) = &*owned.get_or_insert_with(|| own_run(channel, run));
+        self.table.matching(kind, channel, |matched| {
+            let Listener { queue, policy } = matched.listener;
+            let (channel, payloads) = &*owned.get_or_insert_with(|| detach_run(channel, run));
             // A queue that may keep a part of the run gets copies.
             let is_shared = *policy == Policy::Disconnect || run.len() == 1;
-            let share = |bytes: &Bytes| if is_shared { bytes.clone() } else { own(bytes) };
-            let pattern = (found.kind == Kind::Pattern).then(|| found.name.clone());
+            let share = |bytes: &Bytes| if is_shared { bytes.clone() } else { detach(bytes) };
+            let pattern = (matched.kind == Kind::Pattern).then(|| matched.name.clone());
             let messages = run.iter().zip(payloads).map(|(post, payload)| Message {
-                kind: found.kind,
+                kind: matched.kind,
                 pattern: pattern.clone(),
                 channel: share(channel),
                 payload: share(payload),
@@ -73,22 +74,22 @@ impl State {
                 replaced: 0,
             });
             let mut reached = reached.iter_mut();
-            queue.push_all(*policy, messages, |pushed| {
+            queue.push_all(*policy, messages, |outcome| {
                 let count = reached.next();
-                match pushed {
-                    Pushed::Queued => {
+                match outcome {
+                    PushOutcome::Queued => {
                         delivered += 1;
                         count.into_iter().for_each(|count| *count += 1);
                     }
-                    Pushed::Overflowed => overflowed.push(found.subscriber),
-                    Pushed::Dropped | Pushed::Ended => {}
+                    PushOutcome::Overflowed => overflowed.push(matched.subscriber),
+                    PushOutcome::Dropped | PushOutcome::Ended => {}
                 }
             });
         });
         self.traffic.delivered += delivered;
         for subscriber in overflowed {
             self.table.remove(subscriber);
-            self.note(Event::Dropped(subscriber));
+            self.update_interest(Event::Dropped(subscriber));
         }
     }
 }

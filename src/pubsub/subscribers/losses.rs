@@ -12,13 +12,13 @@ const CAUSES_MAX: usize = 64;
 
 /// The losses that wait to be told.
 #[derive(Debug, Default)]
-pub(crate) struct Losses(BTreeMap<Cause, Missing>);
+pub(crate) struct Losses(BTreeMap<Cause, LossCount>);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Missing {
+struct LossCount {
     counted: u64,
     /// Whether more is missing that this node could not count.
-    is_more: bool,
+    has_uncounted: bool,
 }
 
 impl Losses {
@@ -27,12 +27,12 @@ impl Losses {
         if count == Some(0) {
             return;
         }
-        let is_one_too_many = self.0.len() >= CAUSES_MAX && !self.0.contains_key(&cause);
-        let is_merged = is_one_too_many && matches!(cause, Cause::Link { .. });
+        let is_full = self.0.len() >= CAUSES_MAX && !self.0.contains_key(&cause);
+        let is_merged = is_full && matches!(cause, Cause::Link { .. });
         let missing = self.0.entry(if is_merged { Cause::Links } else { cause }).or_default();
         match count {
             Some(count) => missing.counted = missing.counted.saturating_add(count),
-            None => missing.is_more = true,
+            None => missing.has_uncounted = true,
         }
     }
 
@@ -41,7 +41,7 @@ impl Losses {
         let mut first = self.0.first_entry()?;
         let (cause, missing) = (*first.key(), first.get_mut());
         let count = (missing.counted > 0).then(|| std::mem::take(&mut missing.counted));
-        if count.is_none() || !missing.is_more {
+        if count.is_none() || !missing.has_uncounted {
             first.remove();
         }
         Some(Lost { cause, count })
@@ -57,12 +57,12 @@ mod tests {
         Cause::Link { publisher: NodeId::from_random(number) }
     }
 
-    fn all(losses: &mut Losses) -> Vec<(Cause, Option<u64>)> {
+    fn drain(losses: &mut Losses) -> Vec<(Cause, Option<u64>)> {
         std::iter::from_fn(|| losses.take()).map(|lost| (lost.cause, lost.count)).collect()
     }
 
     #[test]
-    fn counts_of_a_cause_are_added_and_the_unknown_is_told_beside_them() {
+    fn counts_are_summed_and_unknown_loss_is_reported_separately() {
         let mut losses = Losses::default();
         for (cause, count) in [
             (link(1), Some(2)),
@@ -78,19 +78,19 @@ mod tests {
         let mut expected =
             vec![(Cause::Slow, Some(5)), (link(1), Some(5)), (link(1), None), (link(2), None)];
         expected.sort_by_key(|(cause, _)| *cause);
-        assert_eq!(all(&mut losses), expected);
+        assert_eq!(drain(&mut losses), expected);
     }
 
     #[test]
-    fn publishers_beyond_the_bound_are_told_together() {
+    fn publishers_beyond_limit_are_merged() {
         let mut losses = Losses::default();
         (0..1_000).for_each(|number| losses.add(link(number), Some(1)));
         losses.add(Cause::Slow, Some(7));
-        let told = all(&mut losses);
-        assert_eq!(told.len(), CAUSES_MAX + 2);
-        assert!(told.contains(&(Cause::Slow, Some(7))));
-        let sum: u64 = told.iter().filter_map(|(_, count)| *count).sum();
+        let reports = drain(&mut losses);
+        assert_eq!(reports.len(), CAUSES_MAX + 2);
+        assert!(reports.contains(&(Cause::Slow, Some(7))));
+        let sum: u64 = reports.iter().filter_map(|(_, count)| *count).sum();
         assert_eq!(sum, 1_007);
-        assert!(told.iter().any(|(cause, _)| *cause == Cause::Links));
+        assert!(reports.iter().any(|(cause, _)| *cause == Cause::Links));
     }
 }

@@ -15,11 +15,11 @@ use crate::command::glob;
 /// The longest beginning or ending by which patterns are found.
 const ANCHOR_MAX: usize = 64;
 /// The lengths of the parts by which patterns are found that have neither.
-const INNER: [usize; 4] = [8, 4, 2, 1];
+const INFIX_LENGTHS: [usize; 4] = [8, 4, 2, 1];
 /// How many parts of one pattern are weighed against each other at most.
-const WEIGHED_MAX: usize = 64;
+const INFIX_CANDIDATES_MAX: usize = 64;
 /// From how many patterns on a group is avoided by those that can stand elsewhere.
-const CROWD: usize = 8;
+const LARGE_GROUP: usize = 8;
 
 /// The patterns that are found together.
 type Group<L> = BTreeMap<Bytes, Listeners<L>>;
@@ -33,26 +33,26 @@ type Group<L> = BTreeMap<Bytes, Listeners<L>>;
 #[derive(Debug)]
 pub(crate) struct Patterns<L> {
     /// Every pattern with where it stands.
-    homes: IndexMap<Bytes, Home>,
-    beginnings: Shelf<L>,
-    endings: Shelf<L>,
-    inner: Shelf<L>,
+    anchors: IndexMap<Bytes, Anchor>,
+    prefixes: AnchorIndex<L>,
+    suffixes: AnchorIndex<L>,
+    infixes: AnchorIndex<L>,
     /// Those that have no byte that stands for itself.
-    others: Group<L>,
+    unanchored: Group<L>,
 }
 
 /// By what a pattern is found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Home {
-    Beginning(Range<usize>),
-    Ending(Range<usize>),
-    Inner(Range<usize>),
-    Others,
+enum Anchor {
+    Prefix(Range<usize>),
+    Suffix(Range<usize>),
+    Infix(Range<usize>),
+    Unanchored,
 }
 
 /// Groups of patterns by what they have in common.
 #[derive(Debug)]
-struct Shelf<L> {
+struct AnchorIndex<L> {
     groups: IndexMap<Bytes, Group<L>>,
     /// How many groups have an anchor of that length.
     lengths: BTreeMap<usize, usize>,
@@ -61,11 +61,11 @@ struct Shelf<L> {
 impl<L> Default for Patterns<L> {
     fn default() -> Self {
         Self {
-            homes: IndexMap::new(),
-            beginnings: Shelf::default(),
-            endings: Shelf::default(),
-            inner: Shelf::default(),
-            others: Group::new(),
+            anchors: IndexMap::new(),
+            prefixes: AnchorIndex::default(),
+            suffixes: AnchorIndex::default(),
+            infixes: AnchorIndex::default(),
+            unanchored: Group::new(),
         }
     }
 }
@@ -73,32 +73,32 @@ impl<L> Default for Patterns<L> {
 impl<L> Patterns<L> {
     /// Adds a listener. `pattern` is kept as it is, so it should own its bytes.
     pub(crate) fn insert(&mut self, pattern: Bytes, subscriber: SubscriberId, listener: L) {
-        let home = match self.homes.get(&pattern) {
-            Some(home) => home.clone(),
+        let placement = match self.anchors.get(&pattern) {
+            Some(placement) => placement.clone(),
             None => {
-                let home = self.choose(&pattern);
-                self.homes.insert(pattern.clone(), home.clone());
-                home
+                let placement = self.choose(&pattern);
+                self.anchors.insert(pattern.clone(), placement.clone());
+                placement
             }
         };
-        let group = match self.shelf(&home) {
-            Some((shelf, anchor)) => shelf.open(pattern.get(anchor).unwrap_or_default()),
-            None => &mut self.others,
+        let group = match self.index_for(&placement) {
+            Some((index, anchor)) => index.get_or_insert(pattern.get(anchor).unwrap_or_default()),
+            None => &mut self.unanchored,
         };
         group.entry(pattern).or_default().insert(subscriber, listener);
     }
 
     /// Removes a listener, and the pattern with the last one.
     pub(crate) fn remove(&mut self, pattern: &[u8], subscriber: SubscriberId) {
-        let Some(home) = self.homes.get(pattern).cloned() else { return };
-        let is_gone = match self.shelf(&home) {
-            Some((shelf, anchor)) => {
-                shelf.remove(pattern.get(anchor).unwrap_or_default(), pattern, subscriber)
+        let Some(placement) = self.anchors.get(pattern).cloned() else { return };
+        let was_last = match self.index_for(&placement) {
+            Some((index, anchor)) => {
+                index.remove(pattern.get(anchor).unwrap_or_default(), pattern, subscriber)
             }
-            None => remove_from(&mut self.others, pattern, subscriber),
+            None => remove_from(&mut self.unanchored, pattern, subscriber),
         };
-        if is_gone {
-            self.homes.swap_remove(pattern);
+        if was_last {
+            self.anchors.swap_remove(pattern);
         }
     }
 
@@ -113,15 +113,15 @@ impl<L> Patterns<L> {
 
     /// Gives the groups that a channel leads to.
     fn groups<'a>(&'a self, channel: &'a [u8]) -> impl Iterator<Item = &'a Group<L>> {
-        let beginnings = self.beginnings.lengths_up_to(channel.len());
-        let beginnings =
-            beginnings.filter_map(|length| self.beginnings.groups.get(channel.get(..length)?));
-        let endings = self.endings.lengths_up_to(channel.len());
-        let endings = endings.filter_map(|length| {
-            self.endings.groups.get(channel.get(channel.len().checked_sub(length)?..)?)
+        let prefixes = self.prefixes.lengths_up_to(channel.len());
+        let prefixes =
+            prefixes.filter_map(|length| self.prefixes.groups.get(channel.get(..length)?));
+        let suffixes = self.suffixes.lengths_up_to(channel.len());
+        let suffixes = suffixes.filter_map(|length| {
+            self.suffixes.groups.get(channel.get(channel.len().checked_sub(length)?..)?)
         });
-        let groups = beginnings.chain(endings).chain(self.inner.inside(channel));
-        groups.chain(std::iter::once(&self.others))
+        let groups = prefixes.chain(suffixes).chain(self.infixes.contained_in(channel));
+        groups.chain(std::iter::once(&self.unanchored))
     }
 
     /// Tells how many patterns are held against `channel`.
@@ -132,94 +132,94 @@ impl<L> Patterns<L> {
 
     /// Gives every pattern.
     pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
-        self.homes.keys()
+        self.anchors.keys()
     }
 
     /// Tells whether nothing is left, not even of the index.
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
-        let shelves = [&self.beginnings, &self.endings, &self.inner];
-        self.homes.is_empty()
-            && self.others.is_empty()
-            && shelves.iter().all(|shelf| shelf.groups.is_empty() && shelf.lengths.is_empty())
+        let indexes = [&self.prefixes, &self.suffixes, &self.infixes];
+        self.anchors.is_empty()
+            && self.unanchored.is_empty()
+            && indexes.iter().all(|index| index.groups.is_empty() && index.lengths.is_empty())
     }
 
     /// Chooses by what a new pattern is found: by the first that is not crowded, else by the least crowded.
-    fn choose(&self, pattern: &[u8]) -> Home {
+    fn choose(&self, pattern: &[u8]) -> Anchor {
         let literals = glob::literals(pattern);
-        let beginning = literals.first().filter(|first| first.start == 0).map(|first| {
+        let prefix = literals.first().filter(|first| first.start == 0).map(|first| {
             let anchor = 0..first.end.min(ANCHOR_MAX);
-            Home::Beginning(anchor)
+            Anchor::Prefix(anchor)
         });
-        let ending = literals.last().filter(|last| last.end == pattern.len()).map(|last| {
+        let suffix = literals.last().filter(|last| last.end == pattern.len()).map(|last| {
             let anchor = last.start.max(last.end.saturating_sub(ANCHOR_MAX))..last.end;
-            Home::Ending(anchor)
+            Anchor::Suffix(anchor)
         });
-        let mut best = (usize::MAX, Home::Others);
-        for home in beginning.into_iter().chain(ending).chain(inner_homes(literals)) {
-            let crowd = self.crowd(pattern, &home);
-            if crowd < best.0 {
-                best = (crowd, home);
+        let mut best = (usize::MAX, Anchor::Unanchored);
+        for placement in prefix.into_iter().chain(suffix).chain(infix_anchors(literals)) {
+            let size = self.group_size(pattern, &placement);
+            if size < best.0 {
+                best = (size, placement);
             }
-            if crowd < CROWD {
+            if size < LARGE_GROUP {
                 break;
             }
         }
         best.1
     }
 
-    fn crowd(&self, pattern: &[u8], home: &Home) -> usize {
-        let (shelf, anchor) = match home {
-            Home::Beginning(anchor) => (&self.beginnings, anchor),
-            Home::Ending(anchor) => (&self.endings, anchor),
-            Home::Inner(anchor) => (&self.inner, anchor),
-            Home::Others => return self.others.len(),
+    fn group_size(&self, pattern: &[u8], placement: &Anchor) -> usize {
+        let (index, anchor) = match placement {
+            Anchor::Prefix(anchor) => (&self.prefixes, anchor),
+            Anchor::Suffix(anchor) => (&self.suffixes, anchor),
+            Anchor::Infix(anchor) => (&self.infixes, anchor),
+            Anchor::Unanchored => return self.unanchored.len(),
         };
         let anchor = pattern.get(anchor.clone()).unwrap_or_default();
-        shelf.groups.get(anchor).map_or(0, BTreeMap::len)
+        index.groups.get(anchor).map_or(0, BTreeMap::len)
     }
 
-    fn shelf(&mut self, home: &Home) -> Option<(&mut Shelf<L>, Range<usize>)> {
-        match home {
-            Home::Beginning(anchor) => Some((&mut self.beginnings, anchor.clone())),
-            Home::Ending(anchor) => Some((&mut self.endings, anchor.clone())),
-            Home::Inner(anchor) => Some((&mut self.inner, anchor.clone())),
-            Home::Others => None,
+    fn index_for(&mut self, placement: &Anchor) -> Option<(&mut AnchorIndex<L>, Range<usize>)> {
+        match placement {
+            Anchor::Prefix(anchor) => Some((&mut self.prefixes, anchor.clone())),
+            Anchor::Suffix(anchor) => Some((&mut self.suffixes, anchor.clone())),
+            Anchor::Infix(anchor) => Some((&mut self.infixes, anchor.clone())),
+            Anchor::Unanchored => None,
         }
     }
 }
 
 /// Gives parts of the longest kind that `literals` have, the last ones first: names differ more often at their ends.
-fn inner_homes(literals: Vec<Range<usize>>) -> impl Iterator<Item = Home> {
+fn infix_anchors(literals: Vec<Range<usize>>) -> impl Iterator<Item = Anchor> {
     let longest = literals.iter().map(Range::len).max().unwrap_or(0);
-    let length = INNER.into_iter().find(|length| *length <= longest).unwrap_or(1);
+    let length = INFIX_LENGTHS.into_iter().find(|length| *length <= longest).unwrap_or(1);
     let parts = literals.into_iter().rev().flat_map(move |literal| {
         let starts = literal.start..(literal.end + 1).saturating_sub(length);
         starts.rev().map(move |start| start..start + length)
     });
-    parts.take(WEIGHED_MAX).map(Home::Inner)
+    parts.take(INFIX_CANDIDATES_MAX).map(Anchor::Infix)
 }
 
 /// Removes a listener from a group; tells whether it was the last one of its pattern.
 fn remove_from<L>(group: &mut Group<L>, pattern: &[u8], subscriber: SubscriberId) -> bool {
     let Some(listeners) = group.get_mut(pattern) else { return false };
     listeners.remove(&subscriber);
-    let is_gone = listeners.is_empty();
-    if is_gone {
+    let was_last = listeners.is_empty();
+    if was_last {
         group.remove(pattern);
     }
-    is_gone
+    was_last
 }
 
-impl<L> Default for Shelf<L> {
+impl<L> Default for AnchorIndex<L> {
     fn default() -> Self {
         Self { groups: IndexMap::new(), lengths: BTreeMap::new() }
     }
 }
 
-impl<L> Shelf<L> {
+impl<L> AnchorIndex<L> {
     /// Gives the group of an anchor, which it makes if there is none.
-    fn open(&mut self, anchor: &[u8]) -> &mut Group<L> {
+    fn get_or_insert(&mut self, anchor: &[u8]) -> &mut Group<L> {
         if !self.groups.contains_key(anchor) {
             *self.lengths.entry(anchor.len()).or_default() += 1;
         }
@@ -230,7 +230,7 @@ impl<L> Shelf<L> {
     /// Removes a listener, and the group with the last one; tells whether it was the last one of its pattern.
     fn remove(&mut self, anchor: &[u8], pattern: &[u8], subscriber: SubscriberId) -> bool {
         let Some(group) = self.groups.get_mut(anchor) else { return false };
-        let is_gone = remove_from(group, pattern, subscriber);
+        let was_last = remove_from(group, pattern, subscriber);
         if group.is_empty() {
             self.groups.swap_remove(anchor);
             if let Some(groups) = self.lengths.get_mut(&anchor.len()) {
@@ -240,7 +240,7 @@ impl<L> Shelf<L> {
                 }
             }
         }
-        is_gone
+        was_last
     }
 
     fn lengths_up_to(&self, length: usize) -> impl Iterator<Item = usize> {
@@ -248,9 +248,9 @@ impl<L> Shelf<L> {
     }
 
     /// Gives each group once whose anchor stands anywhere in `channel`.
-    fn inside<'a>(&'a self, channel: &'a [u8]) -> impl Iterator<Item = &'a Group<L>> {
+    fn contained_in<'a>(&'a self, channel: &'a [u8]) -> impl Iterator<Item = &'a Group<L>> {
         let lookups = self.lengths.len().saturating_mul(channel.len());
-        let found: BTreeSet<usize> = if self.groups.len() < lookups {
+        let matches: BTreeSet<usize> = if self.groups.len() < lookups {
             let anchors = self.groups.keys().enumerate();
             let is_inside = |(_, anchor): &(usize, &Bytes)| find(channel, anchor).is_some();
             anchors.filter(is_inside).map(|(index, _)| index).collect()
@@ -259,6 +259,6 @@ impl<L> Shelf<L> {
                 self.lengths_up_to(channel.len()).flat_map(|length| channel.windows(length));
             parts.filter_map(|part| self.groups.get_index_of(part)).collect()
         };
-        found.into_iter().filter_map(|index| self.groups.get_index(index)).map(|(_, group)| group)
+        matches.into_iter().filter_map(|index| self.groups.get_index(index)).map(|(_, group)| group)
     }
 }

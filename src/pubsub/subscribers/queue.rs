@@ -24,20 +24,20 @@ pub(crate) struct Queue {
     pub(crate) gate: CausalGate,
     inner: Mutex<Inner>,
     /// Something has arrived, or the queue has ended.
-    arrival: Notify,
+    readable: Notify,
     /// The queue has ended, or may end by the clock from now on.
-    ending: Notify,
+    end_changed: Notify,
     totals: Arc<Totals>,
 }
 
 /// A receiver that waits. Dropped, it does not.
-struct Sleeper<'a>(&'a Queue);
+struct WaiterGuard<'a>(&'a Queue);
 
-impl Drop for Sleeper<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         let Self(queue) = self;
         let mut inner = queue.inner.lock();
-        inner.sleepers = inner.sleepers.saturating_sub(1);
+        inner.waiters = inner.waiters.saturating_sub(1);
     }
 }
 
@@ -45,7 +45,7 @@ impl Drop for Sleeper<'_> {
 enum Next {
     Delivery(Delivery),
     /// The head waits for the state, and what is behind it for the head.
-    Behind(Wait),
+    Blocked(Wait),
     Empty,
 }
 
@@ -59,9 +59,9 @@ struct Inner {
     /// Set once, when no more will come.
     end: Option<Error>,
     /// What waited when the queue overflowed: freed by its owner and not by a publisher.
-    remains: Option<Box<Backlog>>,
+    discarded: Option<Box<Backlog>>,
     /// How many receivers have found nothing to take and wait for an arrival.
-    sleepers: usize,
+    waiters: usize,
 }
 
 /// What subscribers did not get, of one or of all that a node has had.
@@ -103,9 +103,9 @@ impl Totals {
 }
 
 /// Adds to a subscriber's own counter and to the node's.
-fn count(own: &mut u64, all: &AtomicU64, more: u64) {
-    *own = own.saturating_add(more);
-    all.fetch_add(more, Ordering::Relaxed);
+fn add_count(local: &mut u64, total: &AtomicU64, amount: u64) {
+    *local = local.saturating_add(amount);
+    total.fetch_add(amount, Ordering::Relaxed);
 }
 
 /// How full one subscriber's queue is, and what was lost there.
@@ -121,7 +121,7 @@ pub struct QueueReport {
 
 /// What became of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pushed {
+pub(crate) enum PushOutcome {
     /// It waits to be received.
     Queued,
     /// There was no space for it, though nothing else could be dropped: it is lost, and will be told.
@@ -134,16 +134,16 @@ pub(crate) enum Pushed {
 
 impl Queue {
     pub(crate) fn new(limits: QueueLimits, gate: CausalGate, totals: Arc<Totals>) -> Self {
-        let (inner, arrival, ending) = (Mutex::default(), Notify::new(), Notify::new());
-        Self { limits, gate, inner, arrival, ending, totals }
+        let (inner, readable, end_changed) = (Mutex::default(), Notify::new(), Notify::new());
+        Self { limits, gate, inner, readable, end_changed, totals }
     }
 
     /// Appends a message as [`Queue::push_all`] does.
     #[cfg(test)]
-    pub(crate) fn push(&self, policy: Policy, message: Message) -> Pushed {
-        let mut pushed = Pushed::Ended;
-        self.push_all(policy, [message].into_iter(), |what| pushed = what);
-        pushed
+    pub(crate) fn push(&self, policy: Policy, message: Message) -> PushOutcome {
+        let mut result = PushOutcome::Ended;
+        self.push_all(policy, [message].into_iter(), |outcome| result = outcome);
+        result
     }
 
     /// Appends messages, makes space for them as the policies of those that wait and of their own say, and tells of each what
@@ -152,52 +152,57 @@ impl Queue {
         &self,
         policy: Policy,
         messages: impl Iterator<Item = Message>,
-        mut tell: impl FnMut(Pushed),
+        mut report: impl FnMut(PushOutcome),
     ) {
         let mut inner = self.inner.lock();
         // Who receives was told of those that wait already, and these change nothing about them.
-        let is_told = policy == Policy::Disconnect && inner.backlog.is_strict();
+        let is_notified = policy == Policy::Disconnect && inner.backlog.is_strict();
         for message in messages {
-            let waiting = QueuedMessage { due: self.gate.due(message.position), message };
-            tell(match policy {
-                _ if inner.end.is_some() => Pushed::Ended,
-                Policy::Disconnect => self.push_strict(&mut inner, waiting),
-                Policy::DropOldest => self.push_loose(&mut inner, waiting, false),
-                Policy::LatestOnly => self.push_loose(&mut inner, waiting, true),
+            let queued = QueuedMessage { due: self.gate.due(message.position), message };
+            report(match policy {
+                _ if inner.end.is_some() => PushOutcome::Ended,
+                Policy::Disconnect => self.push_strict(&mut inner, queued),
+                Policy::DropOldest => self.push_loose(&mut inner, queued, false),
+                Policy::LatestOnly => self.push_loose(&mut inner, queued, true),
             });
         }
         drop(inner);
-        if !is_told {
-            self.arrival.notify_one();
+        if !is_notified {
+            self.readable.notify_one();
         }
     }
 
-    fn push_strict(&self, inner: &mut Inner, waiting: QueuedMessage) -> Pushed {
-        self.make_space(inner, waiting.cost());
-        inner.backlog.push_strict(waiting);
+    fn push_strict(&self, inner: &mut Inner, queued: QueuedMessage) -> PushOutcome {
+        self.make_space(inner, queued.cost());
+        inner.backlog.push_strict(queued);
         let was_soft = inner.soft_since.is_some();
-        if let Some(limit) = self.judge(inner) {
+        if let Some(limit) = self.check_limits(inner) {
             self.overflow(inner, limit);
-            return Pushed::Overflowed;
+            return PushOutcome::Overflowed;
         }
         if !was_soft && inner.soft_since.is_some() {
-            self.ending.notify_one();
+            self.end_changed.notify_one();
         }
-        Pushed::Queued
+        PushOutcome::Queued
     }
 
-    fn push_loose(&self, inner: &mut Inner, mut waiting: QueuedMessage, is_latest: bool) -> Pushed {
-        let size = waiting.cost();
+    fn push_loose(
+        &self,
+        inner: &mut Inner,
+        mut queued: QueuedMessage,
+        is_latest: bool,
+    ) -> PushOutcome {
+        let size = queued.cost();
         if inner.backlog.strict_bytes.saturating_add(size) > self.limits.hard.as_u64() {
-            self.lose(inner, Cause::Slow, Some(1));
-            return Pushed::Dropped;
+            self.record_loss(inner, Cause::Slow, Some(1));
+            return PushOutcome::Dropped;
         }
-        if is_latest && inner.backlog.replace(&mut waiting) {
-            count(&mut inner.counters.replaced, &self.totals.replaced, 1);
+        if is_latest && inner.backlog.replace(&mut queued) {
+            add_count(&mut inner.counters.replaced, &self.totals.replaced, 1);
         }
         self.make_space(inner, size);
-        inner.backlog.push_loose(waiting, is_latest);
-        Pushed::Queued
+        inner.backlog.push_loose(queued, is_latest);
+        PushOutcome::Queued
     }
 
     /// Drops the oldest messages that may be dropped until `size` more bytes fit, as far as it goes.
@@ -208,35 +213,35 @@ impl Queue {
             let Some(dropped) = inner.backlog.drop_oldest() else { break };
             lost = lost.saturating_add(dropped);
         }
-        self.lose(inner, Cause::Slow, Some(lost));
+        self.record_loss(inner, Cause::Slow, Some(lost));
     }
 
-    fn lose(&self, inner: &mut Inner, cause: Cause, lost: Option<u64>) {
-        let (own, all) = (&mut inner.counters, &self.totals);
+    fn record_loss(&self, inner: &mut Inner, cause: Cause, lost: Option<u64>) {
+        let (local, total) = (&mut inner.counters, &self.totals);
         match (cause, lost) {
             (_, Some(0)) => return,
-            (Cause::Slow, Some(lost)) => count(&mut own.lost_slow, &all.lost_slow, lost),
+            (Cause::Slow, Some(lost)) => add_count(&mut local.lost_slow, &total.lost_slow, lost),
             (Cause::Link { .. } | Cause::Links | Cause::Keyspace, Some(lost)) => {
-                count(&mut own.lost_link, &all.lost_link, lost);
+                add_count(&mut local.lost_link, &total.lost_link, lost);
             }
-            (_, None) => count(&mut own.lost_uncounted, &all.lost_uncounted, 1),
+            (_, None) => add_count(&mut local.lost_uncounted, &total.lost_uncounted, 1),
         }
         inner.losses.add(cause, lost);
     }
 
     /// Lets the subscriber know, before its next message, that messages are missing: how many, or
     /// none when the count is unknown.
-    pub(crate) fn lost(&self, cause: Cause, lost: Option<u64>) {
+    pub(crate) fn report_loss(&self, cause: Cause, report_loss: Option<u64>) {
         let mut inner = self.inner.lock();
         if inner.end.is_none() {
-            self.lose(&mut inner, cause, lost);
+            self.record_loss(&mut inner, cause, report_loss);
         }
         drop(inner);
-        self.arrival.notify_one();
+        self.readable.notify_one();
     }
 
     /// Gives the limit that is exceeded, if one is.
-    fn judge(&self, inner: &mut Inner) -> Option<u64> {
+    fn check_limits(&self, inner: &mut Inner) -> Option<u64> {
         let (hard, soft) = (self.limits.hard.as_u64(), self.limits.soft.as_u64());
         if inner.backlog.bytes > hard {
             return Some(hard);
@@ -254,102 +259,102 @@ impl Queue {
     fn overflow(&self, inner: &mut Inner, limit: u64) {
         let backlog = std::mem::take(&mut inner.backlog);
         let (messages, bytes) = (backlog.published, backlog.bytes);
-        inner.remains = Some(Box::new(backlog));
+        inner.discarded = Some(Box::new(backlog));
         inner.end = Some(Error::Overflow { messages, bytes, limit });
         inner.soft_since = None;
-        count(&mut inner.counters.lost_slow, &self.totals.lost_slow, messages);
-        count(&mut inner.counters.overflows, &self.totals.overflows, 1);
+        add_count(&mut inner.counters.lost_slow, &self.totals.lost_slow, messages);
+        add_count(&mut inner.counters.overflows, &self.totals.overflows, 1);
         self.notify_end();
     }
 
     fn notify_end(&self) {
-        self.arrival.notify_waiters();
-        self.arrival.notify_one();
-        self.ending.notify_waiters();
-        self.ending.notify_one();
+        self.readable.notify_waiters();
+        self.readable.notify_one();
+        self.end_changed.notify_waiters();
+        self.end_changed.notify_one();
     }
 
     /// Takes what is to be told next, if there is something and it need not wait: losses before messages.
     pub(crate) fn try_receive(&self) -> Result<Option<Delivery>, Error> {
         Ok(match self.next(false)? {
             Next::Delivery(delivery) => Some(delivery),
-            Next::Behind(_) | Next::Empty => None,
+            Next::Blocked(_) | Next::Empty => None,
         })
     }
 
     /// Takes what is to be told next and all that waits behind it, until it weighs `bytes_max`; gives how much it took.
     pub(crate) fn try_receive_many(
         &self,
-        to: &mut Vec<Delivery>,
+        buffer: &mut Vec<Delivery>,
         bytes_max: u64,
     ) -> Result<usize, Error> {
         let mut inner = self.inner.lock();
-        let (before, bytes) = (to.len(), inner.backlog.bytes);
+        let (before, bytes) = (buffer.len(), inner.backlog.bytes);
         let end = loop {
-            match self.next_of(&mut inner) {
-                Ok(Next::Delivery(delivery)) => to.push(delivery),
-                Ok(Next::Behind(_) | Next::Empty) => break None,
+            match self.next_locked(&mut inner) {
+                Ok(Next::Delivery(delivery)) => buffer.push(delivery),
+                Ok(Next::Blocked(_) | Next::Empty) => break None,
                 Err(end) => break Some(end),
             }
             if bytes.saturating_sub(inner.backlog.bytes) >= bytes_max {
                 break None;
             }
         };
-        let taken = to.len().saturating_sub(before);
+        let received = buffer.len().saturating_sub(before);
         match end {
-            Some(end) if taken == 0 => {
-                let remains = inner.remains.take();
+            Some(end) if received == 0 => {
+                let discarded = inner.discarded.take();
                 drop(inner);
-                drop(remains);
+                drop(discarded);
                 Err(end)
             }
             Some(_) | None => {
-                self.pass_on(&inner);
-                Ok(taken)
+                self.wake_next(&inner);
+                Ok(received)
             }
         }
     }
 
     /// As [`Queue::try_receive`]; a receiver that `sleeps` when there is nothing counts as a sleeper from then on.
-    fn next(&self, sleeps: bool) -> Result<Next, Error> {
+    fn next(&self, will_wait: bool) -> Result<Next, Error> {
         let mut inner = self.inner.lock();
-        let next = self.next_of(&mut inner);
-        let remains = match &next {
+        let next = self.next_locked(&mut inner);
+        let discarded = match &next {
             Ok(Next::Delivery(_)) => {
-                self.pass_on(&inner);
+                self.wake_next(&inner);
                 None
             }
-            Ok(Next::Behind(_) | Next::Empty) => {
-                inner.sleepers += usize::from(sleeps);
+            Ok(Next::Blocked(_) | Next::Empty) => {
+                inner.waiters += usize::from(will_wait);
                 None
             }
-            Err(_) => inner.remains.take(),
+            Err(_) => inner.discarded.take(),
         };
         drop(inner);
-        drop(remains);
+        drop(discarded);
         next
     }
 
     /// Wakes another receiver for what is left: only the first arrival has woken one.
-    fn pass_on(&self, inner: &Inner) {
-        if inner.sleepers > 0 && inner.backlog.len() > 0 {
-            self.arrival.notify_one();
+    fn wake_next(&self, inner: &Inner) {
+        if inner.waiters > 0 && inner.backlog.len() > 0 {
+            self.readable.notify_one();
         }
     }
 
-    fn next_of(&self, inner: &mut Inner) -> Result<Next, Error> {
+    fn next_locked(&self, inner: &mut Inner) -> Result<Next, Error> {
         if let Some(lost) = inner.losses.take() {
             return Ok(Next::Delivery(Delivery::Lost(lost)));
         }
         let Some(head) = inner.backlog.front() else {
             return inner.end.clone().map_or(Ok(Next::Empty), Err);
         };
-        let is_ahead = match self.gate.judge(head.message.position, head.due) {
-            Verdict::Go => false,
-            Verdict::GoAhead => true,
+        let is_ahead = match self.gate.check(head.message.position, head.due) {
+            Verdict::Deliver => false,
+            Verdict::DeliverAhead => true,
             // The state of a node that has stopped does not go on.
             Verdict::Wait(_) if inner.end.is_some() => true,
-            Verdict::Wait(wait) => return Ok(Next::Behind(wait)),
+            Verdict::Wait(wait) => return Ok(Next::Blocked(wait)),
         };
         let Some(mut message) = inner.backlog.pop() else { return Ok(Next::Empty) };
         message.is_ahead = is_ahead;
@@ -365,17 +370,17 @@ impl Queue {
             let next = self.next(true)?;
             let wait = match next {
                 Next::Delivery(delivery) => return Ok(delivery),
-                Next::Behind(wait) => Some(wait),
+                Next::Blocked(wait) => Some(wait),
                 Next::Empty => None,
             };
-            let _asleep = Sleeper(self);
+            let _guard = WaiterGuard(self);
             match wait {
                 Some(wait) => tokio::select! {
                     biased;
                     () = self.gate.wait(wait) => {}
-                    () = self.arrival.notified() => {}
+                    () = self.readable.notified() => {}
                 },
-                None => self.arrival.notified().await,
+                None => self.readable.notified().await,
             }
         }
     }
@@ -383,7 +388,7 @@ impl Queue {
     /// Has a causal queue begin, or end, to let messages wait for the state.
     pub(crate) fn set_causal(&self, is_causal: bool) {
         self.gate.set_causal(is_causal);
-        self.arrival.notify_one();
+        self.readable.notify_one();
     }
 
     /// Waits until no more will come, and says why. Takes nothing; what waits may still be there.
@@ -392,7 +397,7 @@ impl Queue {
             let deadline = {
                 let mut inner = self.inner.lock();
                 if inner.end.is_none() && inner.soft_since.is_some() {
-                    let limit = self.judge(&mut inner);
+                    let limit = self.check_limits(&mut inner);
                     limit.into_iter().for_each(|limit| self.overflow(&mut inner, limit));
                 }
                 if let Some(end) = &inner.end {
@@ -402,8 +407,8 @@ impl Queue {
                 since.and_then(|since| since.checked_add(self.limits.soft_time))
             };
             tokio::select! {
-                () = self.ending.notified() => {}
-                () = passed(deadline) => {}
+                () = self.end_changed.notified() => {}
+                () = sleep_past(deadline) => {}
             }
         }
     }
@@ -423,13 +428,13 @@ impl Queue {
 
     /// Gives how many places the backlog takes, the empty ones too.
     #[cfg(test)]
-    pub(crate) fn places(&self) -> usize {
-        self.inner.lock().backlog.places()
+    pub(crate) fn slot_count(&self) -> usize {
+        self.inner.lock().backlog.slot_count()
     }
 }
 
 /// Waits until a deadline has passed; for ever without one. Timers count in milliseconds, so it waits one more.
-async fn passed(deadline: Option<Instant>) {
+async fn sleep_past(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => sleep_until(deadline + std::time::Duration::from_millis(1)).await,
         None => std::future::pending().await,

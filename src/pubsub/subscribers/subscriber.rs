@@ -12,7 +12,7 @@ use super::queue::{Queue, QueueReport};
 use super::table::SubscriberId;
 use crate::pubsub::hub::{Hub, Listener};
 use crate::pubsub::interest::Event;
-use crate::pubsub::interest::effect::Effect;
+use crate::pubsub::interest::actions::GraftWait;
 use crate::pubsub::{Delivery, Error, Kind, Policy};
 
 /// Listens to channels and patterns, with a bounded queue of its own. Dropped, it listens to nothing any more.
@@ -71,9 +71,9 @@ impl Subscriber {
         let listener = Listener { queue: Arc::clone(&self.queue), policy };
         let mut state = self.hub.state();
         let is_new = state.table.subscribe(self.id, kind, name, listener)?;
-        let effect = state.subscribed(self.id, kind, name);
+        let wait = state.on_subscribed(self.id, kind, name);
         drop(state);
-        Ok(Subscription { is_new, effect: effect.map(|effect| Effect::new(&self.hub, effect)) })
+        Ok(Subscription { is_new, wait: wait.map(|wait| GraftWait::new(&self.hub, wait)) })
     }
 
     /// Unsubscribes; gives false when it was not subscribed. Messages that came before wait still: take them with
@@ -128,8 +128,12 @@ impl Subscriber {
     ///
     /// # Errors
     /// As [`Subscriber::receive`]; then nothing was taken.
-    pub fn try_receive_many(&self, to: &mut Vec<Delivery>, bytes_max: u64) -> Result<usize, Error> {
-        self.queue.try_receive_many(to, bytes_max)
+    pub fn try_receive_many(
+        &self,
+        buffer: &mut Vec<Delivery>,
+        bytes_max: u64,
+    ) -> Result<usize, Error> {
+        self.queue.try_receive_many(buffer, bytes_max)
     }
 
     /// Waits until no more messages will come, and says why; for who does not receive at the moment. Those that wait may
@@ -166,7 +170,7 @@ impl Meter {
 pub struct Subscription {
     is_new: bool,
     /// None when it is in effect everywhere.
-    effect: Option<Effect>,
+    wait: Option<GraftWait>,
 }
 
 impl Subscription {
@@ -182,8 +186,8 @@ impl Subscription {
     /// # Cancel safety
     /// Safe: the subscription stays, and comes into effect all the same.
     pub async fn in_effect(self) -> bool {
-        if let Some(mut effect) = self.effect {
-            effect.wait().await;
+        if let Some(mut wait) = self.wait {
+            wait.wait().await;
         }
         self.is_new
     }
@@ -200,7 +204,7 @@ impl Drop for Subscriber {
         let mut state = self.hub.state();
         // The hub's lock is not held while what stood for the subscriber is dropped.
         let _listener = state.table.remove(self.id);
-        state.note(Event::Dropped(self.id));
+        state.update_interest(Event::Dropped(self.id));
         drop(state);
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct Match<'a, L> {
 pub(crate) struct Limits {
     pub(crate) name: u64,
     pub(crate) per_subscriber: usize,
-    pub(crate) all: usize,
+    pub(crate) total: usize,
 }
 
 impl Limits {
@@ -41,20 +41,20 @@ impl Limits {
         Self {
             name: config.name_limit(),
             per_subscriber: config.subscriptions_per_subscriber_max,
-            all: config.subscriptions_max,
+            total: config.subscriptions_max,
         }
     }
 }
 
 #[derive(Debug)]
-struct Own<L> {
+struct SubscriberEntry<L> {
     listener: L,
     channels: IndexSet<Bytes>,
     patterns: IndexSet<Bytes>,
     sharded: IndexSet<Bytes>,
 }
 
-impl<L> Own<L> {
+impl<L> SubscriberEntry<L> {
     const fn names(&self, kind: Kind) -> &IndexSet<Bytes> {
         match kind {
             Kind::Channel => &self.channels,
@@ -84,7 +84,7 @@ pub(crate) struct Table<L> {
     channels: IndexMap<Bytes, Listeners<L>>,
     sharded: IndexMap<Bytes, Listeners<L>>,
     pub(crate) patterns: Patterns<L>,
-    subscribers: BTreeMap<SubscriberId, Own<L>>,
+    subscribers: BTreeMap<SubscriberId, SubscriberEntry<L>>,
     /// Invariant: the sum of all subscribers' subscriptions.
     pub(crate) count: usize,
     last_id: u64,
@@ -108,18 +108,18 @@ impl<L: Clone> Table<L> {
         self.last_id += 1;
         let id = SubscriberId(self.last_id);
         let (channels, patterns, sharded) = Default::default();
-        self.subscribers.insert(id, Own { listener, channels, patterns, sharded });
+        self.subscribers.insert(id, SubscriberEntry { listener, channels, patterns, sharded });
         id
     }
 
     /// Removes a subscriber with all its subscriptions, and gives what stood for it.
     pub(crate) fn remove(&mut self, subscriber: SubscriberId) -> Option<L> {
-        let own = self.subscribers.remove(&subscriber)?;
-        self.count -= own.count();
+        let entry = self.subscribers.remove(&subscriber)?;
+        self.count -= entry.count();
         for kind in [Kind::Channel, Kind::Pattern, Kind::Sharded] {
-            own.names(kind).iter().for_each(|name| self.forget(subscriber, kind, name));
+            entry.names(kind).iter().for_each(|name| self.remove_listener(subscriber, kind, name));
         }
-        Some(own.listener)
+        Some(entry.listener)
     }
 
     /// Adds a subscription, for which `listener` stands; false when it was there already, with another one perhaps.
@@ -133,9 +133,9 @@ impl<L: Clone> Table<L> {
         name: &[u8],
         listener: L,
     ) -> Result<bool, Error> {
-        let own = self.subscribers.get_mut(&subscriber).ok_or(Error::Closed)?;
-        if let Some(name) = own.names(kind).get(name).cloned() {
-            self.listen(subscriber, kind, name, listener);
+        let entry = self.subscribers.get_mut(&subscriber).ok_or(Error::Closed)?;
+        if let Some(name) = entry.names(kind).get(name).cloned() {
+            self.add_listener(subscriber, kind, name, listener);
             return Ok(false);
         }
         let limits = self.limits;
@@ -143,23 +143,23 @@ impl<L: Clone> Table<L> {
         if size > limits.name {
             return Err(Error::NameTooLong { size, limit: limits.name });
         }
-        let count = own.count();
+        let count = entry.count();
         if count >= limits.per_subscriber {
             return Err(Error::SubscriberFull { count, limit: limits.per_subscriber });
         }
-        if self.count >= limits.all {
-            return Err(Error::TableFull { count: self.count, limit: limits.all });
+        if self.count >= limits.total {
+            return Err(Error::TableFull { count: self.count, limit: limits.total });
         }
         // A copy of its own: what was handed in may be a small piece of a large read buffer.
         let name = Bytes::copy_from_slice(name);
-        own.names_mut(kind).insert(name.clone());
+        entry.names_mut(kind).insert(name.clone());
         self.count += 1;
-        self.listen(subscriber, kind, name, listener);
+        self.add_listener(subscriber, kind, name, listener);
         Ok(true)
     }
 
     /// Puts a subscriber among the listeners of a name.
-    fn listen(&mut self, subscriber: SubscriberId, kind: Kind, name: Bytes, listener: L) {
+    fn add_listener(&mut self, subscriber: SubscriberId, kind: Kind, name: Bytes, listener: L) {
         let channels = match kind {
             Kind::Pattern => return self.patterns.insert(name, subscriber, listener),
             Kind::Channel => &mut self.channels,
@@ -175,17 +175,17 @@ impl<L: Clone> Table<L> {
         kind: Kind,
         name: &[u8],
     ) -> bool {
-        let own = self.subscribers.get_mut(&subscriber);
-        let Some(name) = own.and_then(|own| own.names_mut(kind).swap_take(name)) else {
+        let entry = self.subscribers.get_mut(&subscriber);
+        let Some(name) = entry.and_then(|entry| entry.names_mut(kind).swap_take(name)) else {
             return false;
         };
         self.count -= 1;
-        self.forget(subscriber, kind, &name);
+        self.remove_listener(subscriber, kind, &name);
         true
     }
 
     /// Takes a subscriber from the listeners of a name.
-    fn forget(&mut self, subscriber: SubscriberId, kind: Kind, name: &[u8]) {
+    fn remove_listener(&mut self, subscriber: SubscriberId, kind: Kind, name: &[u8]) {
         let channels = match kind {
             Kind::Pattern => return self.patterns.remove(name, subscriber),
             Kind::Channel => &mut self.channels,
@@ -222,13 +222,13 @@ impl<L: Clone> Table<L> {
 
     /// Gives what a subscriber listens to.
     pub(crate) fn subscriptions(&self, subscriber: SubscriberId, kind: Kind) -> Vec<Bytes> {
-        let own = self.subscribers.get(&subscriber);
-        own.map_or_else(Vec::new, |own| own.names(kind).iter().cloned().collect())
+        let entry = self.subscribers.get(&subscriber);
+        entry.map_or_else(Vec::new, |entry| entry.names(kind).iter().cloned().collect())
     }
 
     /// Gives how many names of one kind have a subscriber.
     pub(crate) fn count_of(&self, subscriber: SubscriberId, kind: Kind) -> usize {
-        self.subscribers.get(&subscriber).map_or(0, |own| own.names(kind).len())
+        self.subscribers.get(&subscriber).map_or(0, |entry| entry.names(kind).len())
     }
 
     /// Gives every name of one kind that has a subscriber.
@@ -267,35 +267,38 @@ impl<L: Clone> Table<L> {
     }
 
     /// Gives what stands for each subscriber with a subscription of which `is_meant` holds.
-    pub(crate) fn who(&self, is_meant: impl Fn(Kind, &[u8]) -> bool) -> impl Iterator<Item = &L> {
-        let meant = move |own: &&Own<L>| {
+    pub(crate) fn listeners_where(
+        &self,
+        predicate: impl Fn(Kind, &[u8]) -> bool,
+    ) -> impl Iterator<Item = &L> {
+        let is_match = move |entry: &&SubscriberEntry<L>| {
             let kinds = [Kind::Channel, Kind::Pattern, Kind::Sharded];
-            kinds.iter().any(|kind| own.names(*kind).iter().any(|name| is_meant(*kind, name)))
+            kinds.iter().any(|kind| entry.names(*kind).iter().any(|name| predicate(*kind, name)))
         };
-        self.subscribers.values().filter(meant).map(|own| &own.listener)
+        self.subscribers.values().filter(is_match).map(|entry| &entry.listener)
     }
 
     /// Gives what was handed in for a subscriber by [`Table::add`].
     pub(crate) fn listener(&self, subscriber: SubscriberId) -> Option<&L> {
-        self.subscribers.get(&subscriber).map(|own| &own.listener)
+        self.subscribers.get(&subscriber).map(|entry| &entry.listener)
     }
 
     /// Gives what was handed in for each subscriber that listens to something.
-    pub(crate) fn listening(&self) -> impl Iterator<Item = &L> {
-        self.subscribers.values().filter(|own| own.count() > 0).map(|own| &own.listener)
+    pub(crate) fn active(&self) -> impl Iterator<Item = &L> {
+        self.subscribers.values().filter(|entry| entry.count() > 0).map(|entry| &entry.listener)
     }
 
     /// Gives what was handed in for each subscriber by [`Table::add`].
     pub(crate) fn all(&self) -> impl Iterator<Item = &L> {
-        self.subscribers.values().map(|own| &own.listener)
+        self.subscribers.values().map(|entry| &entry.listener)
     }
 
     /// The same, each with one of the names that it is subscribed to, and how many it has.
-    pub(crate) fn all_named(&self) -> impl Iterator<Item = (&L, Option<&Bytes>, usize)> {
-        self.subscribers.values().map(|own| {
-            let Own { channels, patterns, sharded, .. } = own;
+    pub(crate) fn summaries(&self) -> impl Iterator<Item = (&L, Option<&Bytes>, usize)> {
+        self.subscribers.values().map(|entry| {
+            let SubscriberEntry { channels, patterns, sharded, .. } = entry;
             let name = channels.first().or_else(|| patterns.first()).or_else(|| sharded.first());
-            (&own.listener, name, own.count())
+            (&entry.listener, name, entry.count())
         })
     }
 }

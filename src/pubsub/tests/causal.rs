@@ -10,12 +10,12 @@ use super::*;
 
 /// The marks of a node that writes and applies when a test says so.
 #[derive(Debug)]
-struct Marks {
+struct MockPositions {
     written: watch::Sender<u64>,
     applied: watch::Sender<u64>,
 }
 
-impl Positions for Marks {
+impl Positions for MockPositions {
     fn written(&self) -> u64 {
         *self.written.borrow()
     }
@@ -32,139 +32,139 @@ impl Positions for Marks {
     }
 }
 
-struct Scene {
-    marks: Arc<Marks>,
+struct Fixture {
+    positions: Arc<MockPositions>,
     pubsub: PubSub,
     subscriber: Subscriber,
 }
 
 /// A node alone, with a causal subscriber to `c`.
-fn scene() -> Scene {
+fn fixture() -> Fixture {
     let (written, applied) = (watch::Sender::new(0), watch::Sender::new(0));
-    let marks = Arc::new(Marks { written, applied });
-    let hub = Hub::new(Config::default(), None, Arc::clone(&marks) as Arc<dyn Positions>);
+    let positions = Arc::new(MockPositions { written, applied });
+    let hub = Hub::new(Config::default(), None, Arc::clone(&positions) as Arc<dyn Positions>);
     let pubsub = PubSub(Arc::new(Handle(Arc::new(hub))));
     let subscriber = pubsub.subscriber().causal();
     listen(&subscriber, Kind::Channel, "c");
-    Scene { marks, pubsub, subscriber }
+    Fixture { positions, pubsub, subscriber }
 }
 
-impl Scene {
+impl Fixture {
     /// Publishes behind a write at `position`.
-    fn say(&self, position: u64, payload: &'static str) {
-        self.marks.written.send_replace(position);
-        say(&self.pubsub, "c", payload);
+    fn publish(&self, position: u64, payload: &'static str) {
+        self.positions.written.send_replace(position);
+        publish(&self.pubsub, "c", payload);
     }
 
     fn apply(&self, position: u64) {
-        self.marks.applied.send_replace(position);
+        self.positions.applied.send_replace(position);
     }
 
     /// Receives a message that must come within `wait`; gives whether it came ahead of the state.
-    async fn hear(&self, wait: Duration, payload: &str) -> bool {
+    async fn receive(&self, wait: Duration, payload: &str) -> bool {
         let delivery = timeout(wait, self.subscriber.receive()).await.expect("it comes in time");
         let message = delivery.unwrap().message().unwrap();
         assert_eq!(message.payload, payload.as_bytes());
         message.is_ahead
     }
 
-    fn hears_nothing(&self) {
+    fn assert_none_ready(&self) {
         assert_eq!(self.subscriber.try_receive(), Ok(None));
     }
 }
 
-const WAIT: Duration = Duration::from_secs(1);
-const INSTANT: Duration = Duration::from_millis(1);
+const WAIT_MAX: Duration = Duration::from_secs(1);
+const TICK: Duration = Duration::from_millis(1);
 
 #[tokio::test(start_paused = true)]
-async fn a_message_and_what_is_behind_it_wait_for_the_state() {
-    let scene = scene();
-    scene.say(5, "a");
-    scene.say(0, "b");
-    scene.hears_nothing();
-    scene.apply(4);
-    scene.hears_nothing();
-    let marks = Arc::clone(&scene.marks);
+async fn message_and_its_successors_wait_for_state() {
+    let fixture = fixture();
+    fixture.publish(5, "a");
+    fixture.publish(0, "b");
+    fixture.assert_none_ready();
+    fixture.apply(4);
+    fixture.assert_none_ready();
+    let positions = Arc::clone(&fixture.positions);
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_millis(300)).await;
-        marks.applied.send_replace(5);
+        positions.applied.send_replace(5);
     });
     let before = Instant::now();
-    assert!(!scene.hear(WAIT, "a").await);
+    assert!(!fixture.receive(WAIT_MAX, "a").await);
     assert_eq!(before.elapsed(), Duration::from_millis(300));
-    assert!(!scene.hear(INSTANT, "b").await);
-    scene.say(5, "c");
-    assert!(!scene.hear(INSTANT, "c").await);
+    assert!(!fixture.receive(TICK, "b").await);
+    fixture.publish(5, "c");
+    assert!(!fixture.receive(TICK, "c").await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn others_do_not_wait() {
-    let scene = scene();
-    let other = scene.pubsub.subscriber();
+async fn non_causal_subscribers_do_not_wait() {
+    let fixture = fixture();
+    let other = fixture.pubsub.subscriber();
     listen(&other, Kind::Channel, "c");
-    scene.say(5, "a");
-    let message = taken(&other).unwrap();
+    fixture.publish(5, "a");
+    let message = try_next(&other).unwrap();
     assert_eq!((message.position, message.is_ahead), (5, false));
-    scene.hears_nothing();
-    scene.subscriber.set_causal(false);
-    assert!(!scene.hear(INSTANT, "a").await, "nothing waits any longer");
+    fixture.assert_none_ready();
+    fixture.subscriber.set_causal(false);
+    assert!(!fixture.receive(TICK, "a").await, "nothing waits any longer");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_that_does_not_come_costs_the_wait_once_and_not_for_each_message() {
-    let scene = scene();
+async fn stalled_state_delays_once_not_per_message() {
+    let fixture = fixture();
     let before = Instant::now();
     for position in 1..=100 {
-        scene.say(position, "early");
+        fixture.publish(position, "early");
         tokio::time::advance(Duration::from_millis(1)).await;
     }
     // All came within 100 ms, so none waits for longer than 100 ms after the first one had to go.
     for _ in 0..100 {
-        assert!(scene.hear(WAIT, "early").await);
+        assert!(fixture.receive(WAIT_MAX, "early").await);
     }
-    assert!(before.elapsed() <= WAIT + Duration::from_millis(110), "{:?}", before.elapsed());
-    scene.say(100, "again");
-    assert!(scene.hear(INSTANT, "again").await, "it was waited for in vain already");
-    scene.apply(50);
-    scene.say(100, "moving");
-    scene.hears_nothing();
-    scene.apply(100);
-    assert!(!scene.hear(INSTANT, "moving").await);
-    scene.say(101, "later");
-    scene.hears_nothing();
-    assert!(scene.hear(WAIT + INSTANT, "later").await);
+    assert!(before.elapsed() <= WAIT_MAX + Duration::from_millis(110), "{:?}", before.elapsed());
+    fixture.publish(100, "again");
+    assert!(fixture.receive(TICK, "again").await, "it was waited for in vain already");
+    fixture.apply(50);
+    fixture.publish(100, "moving");
+    fixture.assert_none_ready();
+    fixture.apply(100);
+    assert!(!fixture.receive(TICK, "moving").await);
+    fixture.publish(101, "later");
+    fixture.assert_none_ready();
+    assert!(fixture.receive(WAIT_MAX + TICK, "later").await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_receive_that_is_given_up_does_not_prolong_the_wait() {
-    let scene = scene();
-    scene.say(7, "a");
+async fn cancelled_receive_does_not_extend_wait() {
+    let fixture = fixture();
+    fixture.publish(7, "a");
     let before = Instant::now();
-    let mut given_up = 0;
+    let mut timeouts = 0;
     let delivery = loop {
-        match timeout(Duration::from_millis(90), scene.subscriber.receive()).await {
+        match timeout(Duration::from_millis(90), fixture.subscriber.receive()).await {
             Ok(delivery) => break delivery.unwrap(),
-            Err(_) => given_up += 1,
+            Err(_) => timeouts += 1,
         }
     };
     assert!(delivery.message().unwrap().is_ahead);
-    assert_eq!((before.elapsed(), given_up), (WAIT, 11));
+    assert_eq!((before.elapsed(), timeouts), (WAIT_MAX, 11));
     // Given up at the very moment at which the state comes, it loses nothing.
     for position in 8..100 {
-        scene.say(position, "b");
-        let late = timeout(INSTANT, scene.subscriber.receive()).await;
-        assert!(late.is_err());
-        scene.apply(position);
-        assert!(!scene.hear(INSTANT, "b").await);
+        fixture.publish(position, "b");
+        let result = timeout(TICK, fixture.subscriber.receive()).await;
+        assert!(result.is_err());
+        fixture.apply(position);
+        assert!(!fixture.receive(TICK, "b").await);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_node_gives_what_waits_at_once() {
-    let scene = scene();
-    scene.say(5, "a");
-    scene.hears_nothing();
-    scene.pubsub.stop().await;
-    assert!(scene.hear(INSTANT, "a").await);
-    assert_eq!(scene.subscriber.receive().await, Err(Error::Closed));
+async fn stopping_releases_held_messages() {
+    let fixture = fixture();
+    fixture.publish(5, "a");
+    fixture.assert_none_ready();
+    fixture.pubsub.stop().await;
+    assert!(fixture.receive(TICK, "a").await);
+    assert_eq!(fixture.subscriber.receive().await, Err(Error::Closed));
 }

@@ -12,9 +12,9 @@ async fn fresh_subscription_misses_nothing_from_any_node() {
     for round in 0..1_000 {
         let channel = format!("ipc:{round}");
         assert!(subscriber.subscribe(Kind::Channel, channel.as_bytes()).unwrap().in_effect().await);
-        say(&nodes[1], &channel, "from 2");
-        say(&nodes[2], &channel, "from 3");
-        let mut got = [heard(&subscriber).await, heard(&subscriber).await];
+        publish(&nodes[1], &channel, "from 2");
+        publish(&nodes[2], &channel, "from 3");
+        let mut got = [next_payload(&subscriber).await, next_payload(&subscriber).await];
         got.sort();
         assert_eq!(got, ["from 2", "from 3"], "round {round}");
         assert!(subscriber.unsubscribe(Kind::Channel, channel.as_bytes()));
@@ -23,7 +23,7 @@ async fn fresh_subscription_misses_nothing_from_any_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_publisher_is_heard_in_order_across_channels() {
+async fn publisher_order_is_kept_across_channels() {
     let network = MemoryNetwork::new(2);
     let nodes = nodes(&network, 2).await;
     let lossy = crate::transport::Link {
@@ -44,7 +44,7 @@ async fn one_publisher_is_heard_in_order_across_channels() {
         drop(nodes[1].publish(Kind::Channel, channel.as_bytes(), payload, wants_count).unwrap());
     }
     for number in (0..2_000_u32).filter(|number| number % 6 != 5) {
-        assert_eq!(heard(&subscriber).await, number.to_be_bytes()[..]);
+        assert_eq!(next_payload(&subscriber).await, number.to_be_bytes()[..]);
     }
     assert_eq!(report(&nodes[0], 2).missed, 0);
     assert_eq!(nodes[1].hub().state().counts.len(), 0);
@@ -71,9 +71,9 @@ async fn messages_published_together_come_in_order_and_are_counted_one_by_one() 
         payload: Bytes::from(number.to_string()),
     };
     let drafts: Vec<Draft> = (0..200).map(draft).collect();
-    let mut told = Vec::new();
+    let mut results = Vec::new();
     for count in nodes[0].publish_all(&drafts, true) {
-        told.push(match count {
+        results.push(match count {
             Ok(count) => count.await.to_string(),
             Err(error) => error.to_string(),
         });
@@ -84,13 +84,13 @@ async fn messages_published_together_come_in_order_and_are_counted_one_by_one() 
         8 => "1".to_owned(),
         _ => "0".to_owned(),
     };
-    assert_eq!(told, (0..200).map(expected).collect::<Vec<_>>());
-    for (place, subscriber) in subscribers.iter().enumerate() {
-        let is_heard = |number: &usize| number % 10 < 7 || (place == 1 && number % 10 == 8);
-        for number in (0..200).filter(is_heard) {
-            assert_eq!(heard(subscriber).await, number.to_string());
+    assert_eq!(results, (0..200).map(expected).collect::<Vec<_>>());
+    for (index, subscriber) in subscribers.iter().enumerate() {
+        let is_expected = |number: &usize| number % 10 < 7 || (index == 1 && number % 10 == 8);
+        for number in (0..200).filter(is_expected) {
+            assert_eq!(next_payload(subscriber).await, number.to_string());
         }
-        assert_eq!(taken(subscriber), None);
+        assert_eq!(try_next(subscriber), None);
     }
 }
 
@@ -112,8 +112,8 @@ async fn counts_cover_the_cluster() {
         assert_eq!(count(node, Kind::Channel, "now").await, 3);
         assert_eq!(count(node, Kind::Sharded, "news").await, 1);
     }
-    let first = received(&subscribers[2]).await;
-    let second = received(&subscribers[2]).await;
+    let first = next_message(&subscribers[2]).await;
+    let second = next_message(&subscribers[2]).await;
     assert_eq!((first.kind, first.pattern), (Kind::Channel, None));
     assert_eq!((second.kind, second.channel), (Kind::Pattern, Bytes::from_static(b"news")));
     assert_eq!((subscribers[1].count(), subscribers[1].sharded_count()), (2, 1));
@@ -136,14 +136,14 @@ async fn questions_cover_the_cluster() {
     assert_eq!(asker.channels(Kind::Channel, None).await, ["a1", "b1"]);
     assert_eq!(asker.channels(Kind::Channel, Some(name("b*"))).await, ["b1"]);
     assert_eq!(asker.channels(Kind::Sharded, None).await, ["s1"]);
-    let asked = vec![name("b1"), name("none"), name("a1"), name("b1")];
-    assert_eq!(asker.subscriber_counts(Kind::Channel, asked).await, [2, 0, 1, 2]);
+    let channels = vec![name("b1"), name("none"), name("a1"), name("b1")];
+    assert_eq!(asker.subscriber_counts(Kind::Channel, channels).await, [2, 0, 1, 2]);
     assert_eq!(asker.pattern_count().await, 2);
-    assert_eq!(asker.hub().state().questions.len(), 0);
+    assert_eq!(asker.hub().state().queries.len(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_lists_come_whole() {
+async fn long_lists_arrive_complete() {
     let network = MemoryNetwork::new(5);
     let asker = node(&network, 1).await;
     let other = node(&network, 2).await;
@@ -174,7 +174,7 @@ async fn unsubscribed_and_dropped_subscribers_get_nothing() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_is_refused_with_both_numbers() {
+async fn oversized_message_is_refused_with_size_and_limit() {
     let pubsub = PubSub::local(Config::default());
     let mib = 1024 * 1024;
     let large = Bytes::from(vec![0; 16 * mib]);
@@ -190,45 +190,45 @@ async fn what_is_too_large_is_refused_with_both_numbers() {
 }
 
 #[test]
-fn threads_that_publish_at_once_are_each_heard_in_order() {
+fn concurrent_publishers_keep_their_own_order() {
     let pubsub = PubSub::local(Config::default());
     let subscriber = pubsub.subscriber();
     listen(&subscriber, Kind::Pattern, "from *");
-    let (threads, each) = (4_u32, 2_000_u32);
+    let (threads, per_thread) = (4_u32, 2_000_u32);
     std::thread::scope(|scope| {
         for thread in 0..threads {
             let pubsub = &pubsub;
             scope.spawn(move || {
-                let own = pubsub.subscriber();
-                for number in 0..each {
+                let local = pubsub.subscriber();
+                for number in 0..per_thread {
                     let channel = format!("from {thread} {}", number % 3);
-                    listen(&own, Kind::Channel, &channel);
-                    say(pubsub, &channel, number.to_be_bytes().to_vec());
-                    assert!(own.unsubscribe(Kind::Channel, channel.as_bytes()));
-                    assert_eq!(taken(&own).unwrap().payload, number.to_be_bytes()[..]);
+                    listen(&local, Kind::Channel, &channel);
+                    publish(pubsub, &channel, number.to_be_bytes().to_vec());
+                    assert!(local.unsubscribe(Kind::Channel, channel.as_bytes()));
+                    assert_eq!(try_next(&local).unwrap().payload, number.to_be_bytes()[..]);
                 }
             });
         }
     });
     let mut next = vec![0_u32; threads as usize];
-    while let Some(message) = taken(&subscriber) {
+    while let Some(message) = try_next(&subscriber) {
         let thread = usize::from(message.channel[5] - b'0');
         assert_eq!(message.payload, next[thread].to_be_bytes()[..]);
         next[thread] += 1;
     }
-    assert_eq!(next, vec![each; threads as usize]);
+    assert_eq!(next, vec![per_thread; threads as usize]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_that_wait_are_sent_before_the_end() {
+async fn stop_flushes_queued_messages() {
     let network = MemoryNetwork::new(6);
     let nodes = nodes(&network, 2).await;
     let subscriber = nodes[0].subscriber();
     subscriber.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
-    (0..=250).for_each(|n| say(&nodes[1], "news", vec![n; 2_000]));
+    (0..=250).for_each(|n| publish(&nodes[1], "news", vec![n; 2_000]));
     nodes[1].stop().await;
     for n in 0..=250 {
-        assert_eq!(heard(&subscriber).await, vec![n; 2_000]);
+        assert_eq!(next_payload(&subscriber).await, vec![n; 2_000]);
     }
     let late = nodes[1].publish(Kind::Channel, b"news", Bytes::new(), false);
     assert_eq!(late.err(), Some(Error::Closed));

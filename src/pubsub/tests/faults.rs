@@ -14,7 +14,7 @@ use crate::pubsub::peers::wire::{self, Control, Hello};
 use crate::transport::{FrameReceiver, FrameSender, Link, Peer};
 
 #[tokio::test(start_paused = true)]
-async fn dead_link_holds_up_a_publisher_once_and_no_longer_than_it_is_taken_for_alive() {
+async fn dead_link_delays_publisher_once_for_at_most_idle_timeout() {
     let network = MemoryNetwork::new(11);
     let nodes = nodes(&network, 3).await;
     let subscriber = nodes[1].subscriber();
@@ -31,9 +31,9 @@ async fn dead_link_holds_up_a_publisher_once_and_no_longer_than_it_is_taken_for_
     }
     assert!(before.elapsed() < Duration::from_millis(50), "{:?}", before.elapsed());
     assert_eq!(nodes[0].channels(Kind::Channel, None).await, ["news"]);
-    until("the end of the peer stream", || !report(&nodes[0], 3).is_up).await;
+    wait_until("the end of the peer stream", || !report(&nodes[0], 3).is_up).await;
     network.heal();
-    until("the peer stream", || report(&nodes[0], 3).is_up).await;
+    wait_until("the peer stream", || report(&nodes[0], 3).is_up).await;
     let other = nodes[2].subscriber();
     other.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     assert_eq!(count(&nodes[0], Kind::Channel, "news").await, 2);
@@ -61,23 +61,23 @@ async fn peer_that_never_answers_over_a_live_link_is_waited_for_once() {
     let network = MemoryNetwork::new(22);
     let node = node(&network, 1).await;
     // It takes the peer stream and reads nothing from it.
-    let (_transport, mut incoming) = silent(&network, 2).await;
+    let (_transport, mut incoming) = bare_transport(&network, 2).await;
     node.link(id(2), address(2));
-    let _peer_stream = timeout(SOON, incoming.accept()).await.unwrap().unwrap();
-    until("the peer stream", || report(&node, 2).is_up).await;
-    let asked: [fn(PubSub) -> BoxFuture<'static, ()>; 2] = [
+    let _peer_stream = timeout(TIMEOUT, incoming.accept()).await.unwrap().unwrap();
+    wait_until("the peer stream", || report(&node, 2).is_up).await;
+    let queries: [fn(PubSub) -> BoxFuture<'static, ()>; 2] = [
         |node| Box::pin(async move { assert_eq!(count(&node, Kind::Channel, "c").await, 0) }),
         |node| {
             Box::pin(async move { assert!(node.channels(Kind::Channel, None).await.is_empty()) })
         },
     ];
-    let begun = Instant::now();
+    let start = Instant::now();
     for _ in 0..5 {
-        for ask in asked {
-            ask(node.clone()).await;
+        for query in queries {
+            query(node.clone()).await;
         }
     }
-    let waited = begun.elapsed();
+    let waited = start.elapsed();
     assert!((5_000..5_050).contains(&waited.as_millis()), "{waited:?}");
 }
 
@@ -88,16 +88,16 @@ async fn proven_death_ends_a_count_at_once() {
     let subscriber = nodes[1].subscriber();
     subscriber.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     network.isolate(address(3));
-    let begun = Instant::now();
+    let start = Instant::now();
     let waiting = nodes[0].publish(Kind::Channel, b"news", Bytes::new(), true).unwrap();
     nodes[0].died(id(3));
     assert_eq!(waiting.await, 1);
     assert_eq!(count(&nodes[0], Kind::Channel, "news").await, 1);
     assert_eq!(nodes[0].channels(Kind::Channel, None).await, ["news"]);
-    assert!(begun.elapsed() < Duration::from_millis(50), "{:?}", begun.elapsed());
-    until("the end of the peer stream", || !report(&nodes[0], 3).is_up).await;
+    assert!(start.elapsed() < Duration::from_millis(50), "{:?}", start.elapsed());
+    wait_until("the end of the peer stream", || !report(&nodes[0], 3).is_up).await;
     network.heal();
-    until("the peer stream", || report(&nodes[0], 3).is_up).await;
+    wait_until("the peer stream", || report(&nodes[0], 3).is_up).await;
     let other = nodes[2].subscriber();
     other.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     assert_eq!(count(&nodes[0], Kind::Channel, "news").await, 2);
@@ -112,9 +112,9 @@ async fn broken_link_ends_a_count_at_once() {
     one.attach(id(2), address(2)).await.unwrap();
     let subscriber = one.subscriber();
     subscriber.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
-    let asked = one.publish(Kind::Channel, b"news", Bytes::new(), true).unwrap();
+    let pending = one.publish(Kind::Channel, b"news", Bytes::new(), true).unwrap();
     let closing = transport.close("leaving");
-    let (sum, ()) = tokio::join!(timeout(SOON, asked), closing);
+    let (sum, ()) = tokio::join!(timeout(TIMEOUT, pending), closing);
     assert_eq!(sum, Ok(1));
     drop(two);
 }
@@ -125,14 +125,14 @@ async fn peer_stream_is_dialled_again_and_its_losses_are_counted() {
     let nodes = nodes(&network, 2).await;
     let subscriber = nodes[0].subscriber();
     subscriber.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
-    let mut said = 0_u64;
+    let mut sent = 0_u64;
     let mut got = Vec::new();
     for round in 0..6 {
         for _ in 0..200 {
-            say(&nodes[1], "news", said.to_be_bytes().to_vec());
-            said += 1;
+            publish(&nodes[1], "news", sent.to_be_bytes().to_vec());
+            sent += 1;
             tokio::time::sleep(Duration::from_millis(10)).await;
-            while let Some(message) = taken(&subscriber) {
+            while let Some(message) = try_next(&subscriber) {
                 got.push(u64::from_be_bytes(message.payload[..].try_into().unwrap()));
             }
         }
@@ -140,56 +140,56 @@ async fn peer_stream_is_dialled_again_and_its_losses_are_counted() {
     }
     // What is said while the old stream is found dead is lost, so the last word is said until it arrives.
     let healed = Instant::now();
-    while got.last() != Some(&(said - 1)) {
-        assert!(healed.elapsed() < SOON, "{:?}", report(&nodes[1], 1));
-        say(&nodes[1], "news", said.to_be_bytes().to_vec());
-        said += 1;
+    while got.last() != Some(&(sent - 1)) {
+        assert!(healed.elapsed() < TIMEOUT, "{:?}", report(&nodes[1], 1));
+        publish(&nodes[1], "news", sent.to_be_bytes().to_vec());
+        sent += 1;
         tokio::time::sleep(Duration::from_millis(10)).await;
-        while let Some(message) = taken(&subscriber) {
+        while let Some(message) = try_next(&subscriber) {
             got.push(u64::from_be_bytes(message.payload[..].try_into().unwrap()));
         }
     }
     assert!(got.is_sorted_by(|a, b| a < b), "{got:?}");
     let received = report(&nodes[0], 2);
     assert_eq!(received.received, got.len() as u64);
-    assert_eq!(received.received + received.missed, said);
+    assert_eq!(received.received + received.missed, sent);
     assert!(report(&nodes[1], 1).reconnects >= 2);
 }
 
 /// Three nodes publish to each other while links are cut and healed at random; gives what went over the network, but for what `ring` draws.
-async fn play(seed: u64) -> crate::transport::Trace {
+async fn run_scenario(seed: u64) -> crate::transport::Trace {
     let mut rng = StdRng::seed_from_u64(seed);
     let network = MemoryNetwork::new(seed);
     let nodes = nodes(&network, 3).await;
-    let hears = |node: &PubSub| {
+    let subscribe = |node: &PubSub| {
         let subscriber = node.subscriber();
         listen(&subscriber, Kind::Pattern, "from *");
         subscriber
     };
-    let subscribers: Vec<Subscriber> = nodes.iter().map(hears).collect();
+    let subscribers: Vec<Subscriber> = nodes.iter().map(subscribe).collect();
     // By listener, then by publisher: the last number heard.
     let mut last = [[0_u64; 3]; 3];
-    let mut said = 0_u64;
+    let mut sent = 0_u64;
     let mut healed_at = None;
     loop {
-        said += 1;
+        sent += 1;
         for (from, node) in nodes.iter().enumerate() {
             let wants_count = rng.random_bool(0.3);
-            let payload = Bytes::copy_from_slice(&said.to_be_bytes());
+            let payload = Bytes::copy_from_slice(&sent.to_be_bytes());
             let channel = format!("from {from}");
             drop(node.publish(Kind::Channel, channel.as_bytes(), payload, wants_count).unwrap());
         }
         tokio::time::sleep(Duration::from_millis(rng.random_range(1..40))).await;
         for (subscriber, last) in subscribers.iter().zip(&mut last) {
-            while let Some(message) = taken(subscriber) {
+            while let Some(message) = try_next(subscriber) {
                 let from = usize::from(message.channel[5] - b'0');
                 let number = u64::from_be_bytes(message.payload[..].try_into().unwrap());
                 assert!(number > last[from], "seed {seed}: {number} after {}", last[from]);
                 last[from] = number;
             }
         }
-        match (said, healed_at) {
-            (0..1_000, _) if said.is_multiple_of(50) => {
+        match (sent, healed_at) {
+            (0..1_000, _) if sent.is_multiple_of(50) => {
                 let mut any = || address(rng.random_range(1..=3));
                 let (from, to) = (any(), any());
                 match rng.random_range(0..4) {
@@ -201,10 +201,10 @@ async fn play(seed: u64) -> crate::transport::Trace {
             (0..1_000, _) => {}
             (_, None) => {
                 network.heal();
-                healed_at = Some((said, Instant::now()));
+                healed_at = Some((sent, Instant::now()));
             }
             (_, Some((number, _))) if last.iter().flatten().all(|last| *last > number) => break,
-            (_, Some((_, at))) => assert!(at.elapsed() < SOON, "seed {seed}: {last:?}"),
+            (_, Some((_, at))) => assert!(at.elapsed() < TIMEOUT, "seed {seed}: {last:?}"),
         }
     }
     crate::transport::Trace { contents: 0, ..network.trace() }
@@ -213,19 +213,19 @@ async fn play(seed: u64) -> crate::transport::Trace {
 #[tokio::test(start_paused = true)]
 async fn random_faults_never_duplicate_or_reorder_and_always_heal() {
     for seed in crate::tier::seeds(6) {
-        play(seed).await;
+        run_scenario(seed).await;
     }
 }
 
 #[test]
-fn same_seed_plays_the_same() {
-    let played = || {
+fn same_seed_gives_same_trace() {
+    let run = || {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        runtime.enable_all().start_paused(true).build().unwrap().block_on(play(7))
+        runtime.enable_all().start_paused(true).build().unwrap().block_on(run_scenario(7))
     };
     // Periodic tasks share the beat of their thread.
-    let apart = || std::thread::spawn(played).join().unwrap();
-    assert_eq!(apart(), apart());
+    let run_on_thread = || std::thread::spawn(run).join().unwrap();
+    assert_eq!(run_on_thread(), run_on_thread());
 }
 
 #[tokio::test(start_paused = true)]
@@ -235,21 +235,21 @@ async fn outbox_of_an_unreachable_peer_is_bounded() {
     let subscriber = nodes[0].subscriber();
     subscriber.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     network.isolate(address(1));
-    until("the end of the peer stream", || !report(&nodes[1], 1).is_up).await;
+    wait_until("the end of the peer stream", || !report(&nodes[1], 1).is_up).await;
     let payload = Bytes::from(vec![0; 1024 * 1024]);
-    (0..40).for_each(|_| say(&nodes[1], "news", payload.clone()));
+    (0..40).for_each(|_| publish(&nodes[1], "news", payload.clone()));
     let full = report(&nodes[1], 1);
     assert!(full.queued_bytes <= 32 * 1024 * 1024, "{full:?}");
     assert_eq!((full.queued, full.dropped), (31, 9));
     network.heal();
-    say(&nodes[1], "news", "small");
+    publish(&nodes[1], "news", "small");
     let mut received = 0;
     let mut lost = Vec::new();
     loop {
-        match timeout(SOON, subscriber.receive()).await.unwrap().unwrap() {
+        match timeout(TIMEOUT, subscriber.receive()).await.unwrap().unwrap() {
             Delivery::Message(message) if message.payload == "small" => break,
             Delivery::Message(_) => received += 1,
-            Delivery::Lost(news) => lost.push(news),
+            Delivery::Lost(loss) => lost.push(loss),
         }
     }
     assert_eq!((received, report(&nodes[0], 2).missed), (31, 9));
@@ -269,7 +269,7 @@ async fn slow_subscriber_is_told_and_dropped() {
     for _ in 0..2_000 {
         let sum = pubsub.publish(Kind::Channel, b"news", payload.clone(), true).unwrap();
         counts.push(sum.await);
-        heard(&quick).await;
+        next_payload(&quick).await;
     }
     assert_eq!((counts.first(), counts.last()), (Some(&3), Some(&1)));
     let Err(Error::Overflow { messages, bytes, limit }) = slow.receive().await else {
@@ -286,20 +286,20 @@ async fn attach_waits_for_the_members_peer_stream() {
     let network = MemoryNetwork::new(15);
     let member = node(&network, 1).await;
     let joiner = node(&network, 2).await;
-    let early = Instant::now();
+    let start = Instant::now();
     network.cut(address(1), address(2));
-    let lame = timeout(Duration::from_secs(4), joiner.attach(id(1), address(1))).await;
-    assert!(lame.is_err(), "attached over a cut link after {:?}", early.elapsed());
+    let result = timeout(Duration::from_secs(4), joiner.attach(id(1), address(1))).await;
+    assert!(result.is_err(), "attached over a cut link after {:?}", start.elapsed());
     let failed = joiner.attach(id(1), address(1)).await;
     let waited = Duration::from_secs(5);
     assert_eq!(failed, Err(Error::NotAttached { peer: id(1), waited }));
-    assert!(joiner.hub().state().attaching.is_empty());
+    assert!(joiner.hub().state().pending_attaches.is_empty());
     network.heal();
-    timeout(SOON, joiner.attach(id(1), address(1))).await.unwrap().unwrap();
+    timeout(TIMEOUT, joiner.attach(id(1), address(1))).await.unwrap().unwrap();
     let subscriber = joiner.subscriber();
     subscriber.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     assert_eq!(count(&member, Kind::Channel, "news").await, 1);
-    assert_eq!(heard(&subscriber).await, "x");
+    assert_eq!(next_payload(&subscriber).await, "x");
 }
 
 #[tokio::test(start_paused = true)]
@@ -307,11 +307,11 @@ async fn peer_stream_that_only_its_peer_asked_for_is_given_up() {
     let network = MemoryNetwork::new(16);
     let member = node(&network, 1).await;
     let joiner = node(&network, 2).await;
-    timeout(SOON, joiner.attach(id(1), address(1))).await.unwrap().unwrap();
+    timeout(TIMEOUT, joiner.attach(id(1), address(1))).await.unwrap().unwrap();
     assert!(report(&member, 2).is_up);
     network.remove(address(2));
     let gone = Instant::now();
-    until("the end of the peer stream", || member.peer_stream_report().is_empty()).await;
+    wait_until("the end of the peer stream", || member.peer_stream_report().is_empty()).await;
     assert!(gone.elapsed() > Duration::from_secs(10), "{:?}", gone.elapsed());
 }
 
@@ -325,12 +325,12 @@ async fn unlinked_peer_gets_nothing_more() {
     assert_eq!(count(&nodes[1], Kind::Channel, "news").await, 0);
     assert_eq!(nodes[1].peer_stream_report(), []);
     nodes[1].link(id(1), address(1));
-    until("the peer stream", || report(&nodes[1], 1).is_up).await;
+    wait_until("the peer stream", || report(&nodes[1], 1).is_up).await;
     assert_eq!(count(&nodes[1], Kind::Channel, "news").await, 1);
 }
 
 /// Opens a QUIC stream as a publisher does, to say on it what the test wants.
-async fn raw(transport: &Transport, to: u8) -> (FrameSender, FrameReceiver) {
+async fn open_raw(transport: &Transport, to: u8) -> (FrameSender, FrameReceiver) {
     let peer = Peer { id: Some(id(to)), address: address(to) };
     let (sender, receiver, _) = transport.open(&peer, peers::peer_stream::PURPOSE).await.unwrap();
     (sender, receiver)
@@ -361,42 +361,42 @@ async fn broken_members_lose_their_stream_and_nothing_else() {
         &[hello(7, 0), wire::control(&Control::Grafted { attempt: 7, id: 1 })],
     ];
     for frames in streams {
-        let (mut sender, mut receiver) = raw(&transport, 1).await;
+        let (mut sender, mut receiver) = open_raw(&transport, 1).await;
         sender.send_all(&mut frames.to_vec()).await.unwrap();
-        let end = timeout(SOON, receiver.receive()).await.expect("the stream must end");
+        let end = timeout(TIMEOUT, receiver.receive()).await.expect("the stream must end");
         assert!(end.is_err(), "{frames:?}");
     }
-    let (mut sender, mut receiver) = raw(&transport, 1).await;
+    let (mut sender, mut receiver) = open_raw(&transport, 1).await;
     sender.send_all(&mut vec![hello(9, 6), message]).await.unwrap();
-    let counts = timeout(SOON, receiver.receive()).await.unwrap().unwrap().unwrap();
+    let counts = timeout(TIMEOUT, receiver.receive()).await.unwrap().unwrap().unwrap();
     assert_eq!(counts, wire::control(&Control::Counts(vec![(7, 1)])));
-    assert_eq!(taken(&subscriber).unwrap().payload, "hi");
+    assert_eq!(try_next(&subscriber).unwrap().payload, "hi");
 }
 
 #[tokio::test(start_paused = true)]
-async fn older_stream_is_not_heard_beside_a_newer_one() {
+async fn newer_stream_supersedes_older_one() {
     let network = MemoryNetwork::new(19);
     let node = node(&network, 1).await;
     let (transport, _other) = node_with(&network, 2, Config::default(), 1).await;
     let subscriber = node.subscriber();
     subscriber.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     let message = |text: &str| wire::message(Kind::Channel, 0, 0, b"news", text.as_bytes());
-    let (mut old, mut old_answers) = raw(&transport, 1).await;
+    let (mut old, mut old_answers) = open_raw(&transport, 1).await;
     old.send_all(&mut vec![hello(1, 0), message("one")]).await.unwrap();
-    assert_eq!(heard(&subscriber).await, "one");
-    let (mut new, _new_answers) = raw(&transport, 1).await;
+    assert_eq!(next_payload(&subscriber).await, "one");
+    let (mut new, _new_answers) = open_raw(&transport, 1).await;
     new.send_all(&mut vec![hello(2, 2), message("three")]).await.unwrap();
     let lost = Lost { cause: Cause::Link { publisher: id(2) }, count: Some(1) };
     assert_eq!(subscriber.receive().await, Ok(Delivery::Lost(lost)));
-    assert_eq!(heard(&subscriber).await, "three");
+    assert_eq!(next_payload(&subscriber).await, "three");
     old.send(message("two")).await.unwrap();
-    let end = timeout(SOON, old_answers.receive()).await.expect("the stream must end");
+    let end = timeout(TIMEOUT, old_answers.receive()).await.expect("the stream must end");
     assert!(end.is_err());
     assert_eq!(subscriber.try_receive(), Ok(None));
-    let late = raw(&transport, 1).await;
+    let late = open_raw(&transport, 1).await;
     let (mut late, mut late_answers) = late;
     late.send(hello(1, 9)).await.unwrap();
-    assert!(timeout(SOON, late_answers.receive()).await.unwrap().is_err());
+    assert!(timeout(TIMEOUT, late_answers.receive()).await.unwrap().is_err());
 }
 
 #[tokio::test(start_paused = true)]
@@ -407,9 +407,9 @@ async fn dropped_waits_leave_nothing_behind() {
     let hub = Arc::clone(nodes[0].hub());
     for _ in 0..10 {
         drop(nodes[0].publish(Kind::Channel, b"c", Bytes::new(), true).unwrap());
-        let asked = nodes[0].channels(Kind::Channel, None);
-        assert!(timeout(Duration::from_millis(1), asked).await.is_err());
+        let query = nodes[0].channels(Kind::Channel, None);
+        assert!(timeout(Duration::from_millis(1), query).await.is_err());
     }
     let state = hub.state();
-    assert_eq!((state.counts.len(), state.questions.len()), (0, 0));
+    assert_eq!((state.counts.len(), state.queries.len()), (0, 0));
 }

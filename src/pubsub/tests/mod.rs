@@ -25,7 +25,7 @@ use crate::transport::{
 };
 
 /// Long enough for anything that is going to happen.
-const SOON: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn id(number: u8) -> NodeId {
     NodeId::from_random(number.into())
@@ -36,7 +36,7 @@ fn address(number: u8) -> SocketAddr {
 }
 
 /// Starts a transport of a node without pub/sub.
-async fn silent(network: &MemoryNetwork, number: u8) -> (Transport, Incoming) {
+async fn bare_transport(network: &MemoryNetwork, number: u8) -> (Transport, Incoming) {
     let socket = Socket::Simulated(network.socket(address(number)));
     let credentials = Credentials::Secret { current: Secret::generate([1; 32]), previous: None };
     let identity = Identity {
@@ -59,7 +59,7 @@ async fn node_with(
     config: Config,
     generation: u64,
 ) -> (Transport, PubSub) {
-    let (transport, mut incoming) = silent(network, number).await;
+    let (transport, mut incoming) = bare_transport(network, number).await;
     let pubsub = PubSub::start(config, transport.clone(), generation, Arc::new(Stateless));
     let handler = pubsub.clone();
     tokio::spawn(async move {
@@ -82,16 +82,16 @@ async fn nodes(network: &MemoryNetwork, count: u8) -> Vec<PubSub> {
     for number in 1..=count {
         nodes.push(node(network, number).await);
     }
-    for (own, node) in (1..).zip(&nodes) {
-        for peer in (1..=count).filter(|peer| *peer != own) {
-            timeout(SOON, node.attach(id(peer), address(peer))).await.unwrap().unwrap();
+    for (number, node) in (1..).zip(&nodes) {
+        for peer in (1..=count).filter(|peer| *peer != number) {
+            timeout(TIMEOUT, node.attach(id(peer), address(peer))).await.unwrap().unwrap();
         }
     }
     nodes
 }
 
 /// Publishes to a channel without asking for the count.
-fn say(node: &PubSub, channel: &str, payload: impl Into<Bytes>) {
+fn publish(node: &PubSub, channel: &str, payload: impl Into<Bytes>) {
     drop(node.publish(Kind::Channel, channel.as_bytes(), payload.into(), false).unwrap());
 }
 
@@ -107,7 +107,7 @@ fn listen(subscriber: &Subscriber, kind: Kind, name: &str) {
 }
 
 /// Takes the next message that is here; what is told to be missing is passed over.
-fn taken(subscriber: &Subscriber) -> Option<Message> {
+fn try_next(subscriber: &Subscriber) -> Option<Message> {
     while let Some(delivery) = subscriber.try_receive().unwrap() {
         if let Delivery::Message(message) = delivery {
             return Some(message);
@@ -117,20 +117,20 @@ fn taken(subscriber: &Subscriber) -> Option<Message> {
 }
 
 /// Receives the next message.
-async fn received(subscriber: &Subscriber) -> Message {
-    let delivery = timeout(SOON, subscriber.receive()).await;
+async fn next_message(subscriber: &Subscriber) -> Message {
+    let delivery = timeout(TIMEOUT, subscriber.receive()).await;
     let delivery = delivery.expect("nothing came").expect("the subscriber has ended");
     delivery.message().expect("nothing is missing")
 }
 
 /// Receives the next message's payload.
-async fn heard(subscriber: &Subscriber) -> Bytes {
-    received(subscriber).await.payload
+async fn next_payload(subscriber: &Subscriber) -> Bytes {
+    next_message(subscriber).await.payload
 }
 
 /// Waits until a condition holds.
-async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + SOON;
+async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "{what} did not come");
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -9,7 +9,7 @@ use crate::command::glob;
 use crate::pubsub::subscribers::patterns::Patterns;
 use crate::pubsub::subscribers::table::{Limits, Table};
 
-fn found<'a>(patterns: &'a Patterns<()>, channel: &'a [u8]) -> Vec<&'a [u8]> {
+fn matching_patterns<'a>(patterns: &'a Patterns<()>, channel: &'a [u8]) -> Vec<&'a [u8]> {
     patterns.matching(channel).map(|(pattern, _)| &pattern[..]).collect()
 }
 
@@ -43,8 +43,8 @@ fn channel() -> impl Strategy<Value = Vec<u8>> {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        6 => (0..2_usize, pattern()).prop_map(|(who, name)| Step::Insert(who, name)),
-        3 => (0..2_usize, pattern()).prop_map(|(who, name)| Step::Remove(who, name)),
+        6 => (0..2_usize, pattern()).prop_map(|(subscriber, name)| Step::Insert(subscriber, name)),
+        3 => (0..2_usize, pattern()).prop_map(|(subscriber, name)| Step::Remove(subscriber, name)),
         6 => channel().prop_map(Step::Find),
     ]
 }
@@ -52,48 +52,48 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #[test]
     fn index_finds_what_matches(steps in prop::collection::vec(step(), 0..400)) {
-        let mut table = Table::new(Limits { name: 99, per_subscriber: 999, all: 999 });
+        let mut table = Table::new(Limits { name: 99, per_subscriber: 999, total: 999 });
         let ids = [table.add(()), table.add(())];
         let mut patterns = Patterns::default();
         let mut model: BTreeMap<Vec<u8>, BTreeSet<usize>> = BTreeMap::new();
         for step in steps {
             match step {
-                Step::Insert(who, name) => {
-                    patterns.insert(Bytes::from(name.clone()), ids[who], ());
-                    model.entry(name).or_default().insert(who);
+                Step::Insert(subscriber, name) => {
+                    patterns.insert(Bytes::from(name.clone()), ids[subscriber], ());
+                    model.entry(name).or_default().insert(subscriber);
                 }
-                Step::Remove(who, name) => {
-                    patterns.remove(&name, ids[who]);
+                Step::Remove(subscriber, name) => {
+                    patterns.remove(&name, ids[subscriber]);
                     if let Some(listeners) = model.get_mut(&name) {
-                        listeners.remove(&who);
+                        listeners.remove(&subscriber);
                         if listeners.is_empty() {
                             model.remove(&name);
                         }
                     }
                 }
                 Step::Find(channel) => {
-                    let mut found: Vec<(&[u8], usize)> = patterns
+                    let mut actual: Vec<(&[u8], usize)> = patterns
                         .matching(&channel)
                         .map(|(pattern, listeners)| (&pattern[..], listeners.len()))
                         .collect();
-                    found.sort_unstable();
+                    actual.sort_unstable();
                     let matching = model.iter().filter(|(name, _)| glob::matches(name, &channel));
                     let expected: Vec<(&[u8], usize)> =
-                        matching.map(|(name, who)| (&name[..], who.len())).collect();
-                    prop_assert_eq!(found, expected);
+                        matching.map(|(name, listeners)| (&name[..], listeners.len())).collect();
+                    prop_assert_eq!(actual, expected);
                 }
             }
             prop_assert_eq!(patterns.names().count(), model.len());
         }
-        for (name, who) in model {
-            who.into_iter().for_each(|who| patterns.remove(&name, ids[who]));
+        for (name, listeners) in model {
+            listeners.into_iter().for_each(|subscriber| patterns.remove(&name, ids[subscriber]));
         }
         prop_assert!(patterns.is_empty());
     }
 }
 
 #[test]
-fn patterns_that_begin_alike_are_found_by_what_tells_them_apart() {
+fn index_narrows_similar_patterns_to_few_candidates() {
     for (family, channel) in [
         ("room:{}:*", "room:00777:x"),
         ("room:*:{}", "room:x:00777"),
@@ -103,7 +103,7 @@ fn patterns_that_begin_alike_are_found_by_what_tells_them_apart() {
         ("*:chat:room:{}:of:the:day:*", "x:chat:room:00777:of:the:day:y"),
         ("?{}?", "x00777y"),
     ] {
-        let mut table = Table::new(Limits { name: 99, per_subscriber: 99, all: 99 });
+        let mut table = Table::new(Limits { name: 99, per_subscriber: 99, total: 99 });
         let id = table.add(());
         let mut patterns = Patterns::default();
         for number in 0..10_000 {
@@ -111,8 +111,8 @@ fn patterns_that_begin_alike_are_found_by_what_tells_them_apart() {
             patterns.insert(Bytes::from(name), id, ());
         }
         let expected = family.replace("{}", "00777");
-        assert_eq!(found(&patterns, channel.as_bytes()), [expected.as_bytes()]);
-        let walked = patterns.candidates(channel.as_bytes());
-        assert!(walked <= 100, "{walked} patterns are tried for {family}");
+        assert_eq!(matching_patterns(&patterns, channel.as_bytes()), [expected.as_bytes()]);
+        let candidates = patterns.candidates(channel.as_bytes());
+        assert!(candidates <= 100, "{candidates} patterns are tried for {family}");
     }
 }

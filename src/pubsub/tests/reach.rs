@@ -5,29 +5,29 @@ use super::*;
 async fn reach(node: &PubSub, channel: &str) -> Reach {
     let payload = Bytes::from_static(b"x");
     let reach = node.publish_reaching(Kind::Channel, channel.as_bytes(), payload).unwrap();
-    timeout(SOON, reach).await.unwrap()
+    timeout(TIMEOUT, reach).await.unwrap()
 }
 
-async fn asked(node: &PubSub, channels: [&'static str; 2]) -> Vec<Reach> {
+async fn count_listeners(node: &PubSub, channels: [&'static str; 2]) -> Vec<Reach> {
     let channels = channels.map(|name| Bytes::from_static(name.as_bytes())).to_vec();
-    timeout(SOON, node.listeners(Kind::Channel, channels)).await.unwrap()
+    timeout(TIMEOUT, node.listeners(Kind::Channel, channels)).await.unwrap()
 }
 
-const fn whole(count: u64) -> Reach {
+const fn complete(count: u64) -> Reach {
     Reach { count, is_whole: true }
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_who_listen_are_counted_and_nobody_is_known_to_be_nobody() {
+async fn subscriber_count_is_complete_even_when_zero() {
     let network = MemoryNetwork::new(3);
     let nodes = nodes(&network, 3).await;
     let (near, far) = (nodes[0].subscriber(), nodes[2].subscriber());
     listen(&near, Kind::Channel, "both");
     listen(&far, Kind::Channel, "both");
     listen(&far, Kind::Channel, "far");
-    assert_eq!(reach(&nodes[0], "both").await, whole(2));
-    assert_eq!(reach(&nodes[0], "far").await, whole(1));
-    assert_eq!(asked(&nodes[0], ["far", "none"]).await, [whole(1), whole(0)]);
+    assert_eq!(reach(&nodes[0], "both").await, complete(2));
+    assert_eq!(reach(&nodes[0], "far").await, complete(1));
+    assert_eq!(count_listeners(&nodes[0], ["far", "none"]).await, [complete(1), complete(0)]);
     assert!(nodes[0].is_heard_here(Kind::Channel, b"both"));
     assert!(!nodes[0].is_heard_here(Kind::Channel, b"far"));
     // Often enough that the peers have it pruned.
@@ -42,31 +42,31 @@ async fn all_who_listen_are_counted_and_nobody_is_known_to_be_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_does_not_answer_is_not_nobody_until_it_is_gone() {
+async fn silent_peer_makes_the_count_incomplete_until_unlinked() {
     let network = MemoryNetwork::new(3);
     let nodes = nodes(&network, 3).await;
     network.isolate(address(3));
-    let unsure = Reach { count: 0, is_whole: false };
+    let incomplete = Reach { count: 0, is_whole: false };
     // Asked in vain, silent, and at last without a link.
     for _ in 0..3 {
-        assert_eq!(reach(&nodes[0], "none").await, unsure);
-        assert_eq!(asked(&nodes[0], ["a", "b"]).await, [unsure, unsure]);
+        assert_eq!(reach(&nodes[0], "none").await, incomplete);
+        assert_eq!(count_listeners(&nodes[0], ["a", "b"]).await, [incomplete, incomplete]);
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
     nodes[0].unlink(id(3));
     assert!(reach(&nodes[0], "none").await.is_nobody());
-    assert_eq!(asked(&nodes[0], ["a", "b"]).await, [whole(0), whole(0)]);
+    assert_eq!(count_listeners(&nodes[0], ["a", "b"]).await, [complete(0), complete(0)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_is_unlinked_while_it_is_asked_is_not_nobody() {
+async fn unlinking_a_peer_mid_query_makes_the_count_incomplete() {
     let network = MemoryNetwork::new(3);
     let nodes = nodes(&network, 2).await;
     network.isolate(address(2));
     let payload = Bytes::from_static(b"x");
     let reach = nodes[0].publish_reaching(Kind::Channel, b"none", payload).unwrap();
     nodes[0].unlink(id(2));
-    assert_eq!(timeout(SOON, reach).await.unwrap(), Reach { count: 0, is_whole: false });
+    assert_eq!(timeout(TIMEOUT, reach).await.unwrap(), Reach { count: 0, is_whole: false });
 }
 
 /// How many messages node `to` has received from node `from`.
@@ -83,13 +83,13 @@ async fn the_reply_to_a_call_reaches_only_the_node_that_asked() {
     listen(&caller, Kind::Channel, "reply");
     listen(&room, Kind::Channel, "room");
     let call = nodes[0].publish_call(b"room", "call".into(), "reply".into()).unwrap();
-    assert_eq!(call.await, whole(1));
-    assert_eq!(reach(&nodes[1], "reply").await, whole(1));
-    assert_eq!(taken(&caller).unwrap().channel, "reply");
+    assert_eq!(call.await, complete(1));
+    assert_eq!(reach(&nodes[1], "reply").await, complete(1));
+    assert_eq!(try_next(&caller).unwrap().channel, "reply");
     assert_eq!([1, 3, 4].map(|to| received(&nodes, 2, to)), [1, 0, 0]);
     // Any other message goes to all, also from a node that the call did not concern.
     for from in [1, 2] {
-        assert_eq!(reach(&nodes[from], "reply").await, whole(1));
+        assert_eq!(reach(&nodes[from], "reply").await, complete(1));
     }
     assert_eq!([received(&nodes, 2, 4), received(&nodes, 3, 4)], [1, 1]);
 }
@@ -110,5 +110,5 @@ async fn only_the_first_count_waits_for_a_far_node_without_subscribers() {
     assert_eq!([received(&nodes, 1, 2), received(&nodes, 1, 3)], [3, 1]);
     let late = nodes[2].subscriber();
     late.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
-    assert_eq!(reach(&nodes[0], "news").await, whole(1));
+    assert_eq!(reach(&nodes[0], "news").await, complete(1));
 }

@@ -9,15 +9,15 @@ use super::super::{Error, Kind};
 use crate::command::glob;
 use crate::pubsub::subscribers::table::*;
 
-const LIMITS: Limits = Limits { name: 64, per_subscriber: 1_000, all: 10_000 };
+const LIMITS: Limits = Limits { name: 64, per_subscriber: 1_000, total: 10_000 };
 
 /// What a message reaches: subscriber, kind, name; in order.
-type Reached = Vec<(SubscriberId, Kind, Bytes)>;
+type Recipients = Vec<(SubscriberId, Kind, Bytes)>;
 
-fn reached(table: &Table<()>, kind: Kind, channel: &[u8]) -> Reached {
-    let mut found = Vec::new();
-    table.matching(kind, channel, |m| found.push((m.subscriber, m.kind, m.name.clone())));
-    found
+fn recipients(table: &Table<()>, kind: Kind, channel: &[u8]) -> Recipients {
+    let mut matches = Vec::new();
+    table.matching(kind, channel, |m| matches.push((m.subscriber, m.kind, m.name.clone())));
+    matches
 }
 
 #[test]
@@ -28,30 +28,30 @@ fn channel_comes_before_patterns_and_counts_once_each() {
         assert_eq!(table.subscribe(id, kind, name.as_bytes(), ()), Ok(true));
         assert_eq!(table.subscribe(id, kind, name.as_bytes(), ()), Ok(false));
     }
-    let kinds: Vec<Kind> = reached(&table, Kind::Channel, b"news").iter().map(|m| m.1).collect();
+    let kinds: Vec<Kind> = recipients(&table, Kind::Channel, b"news").iter().map(|m| m.1).collect();
     assert_eq!(kinds, [Kind::Channel, Kind::Pattern, Kind::Pattern]);
-    assert_eq!(reached(&table, Kind::Sharded, b"news"), []);
+    assert_eq!(recipients(&table, Kind::Sharded, b"news"), []);
     assert_eq!(table.count_of(id, Kind::Pattern), 2);
     assert!(table.unsubscribe(id, Kind::Pattern, b"n*"));
     assert!(!table.unsubscribe(id, Kind::Pattern, b"n*"));
-    assert_eq!(reached(&table, Kind::Channel, b"news").len(), 2);
+    assert_eq!(recipients(&table, Kind::Channel, b"news").len(), 2);
 }
 
 #[test]
-fn sharded_channels_are_a_space_of_their_own() {
+fn sharded_channels_are_a_separate_namespace() {
     let mut table = Table::new(LIMITS);
     let id = table.add(());
     table.subscribe(id, Kind::Sharded, b"news", ()).unwrap();
     table.subscribe(id, Kind::Pattern, b"*", ()).unwrap();
-    let found = reached(&table, Kind::Sharded, b"news");
-    assert_eq!(found, [(id, Kind::Sharded, Bytes::from_static(b"news"))]);
+    let matches = recipients(&table, Kind::Sharded, b"news");
+    assert_eq!(matches, [(id, Kind::Sharded, Bytes::from_static(b"news"))]);
     assert_eq!(table.listeners(Kind::Channel, b"news"), 0);
     assert_eq!(table.listeners(Kind::Sharded, b"news"), 1);
 }
 
 #[test]
-fn limits_are_errors_with_both_numbers() {
-    let mut table = Table::new(Limits { name: 4, per_subscriber: 2, all: 3 });
+fn limit_errors_report_value_and_limit() {
+    let mut table = Table::new(Limits { name: 4, per_subscriber: 2, total: 3 });
     let (one, other) = (table.add(()), table.add(()));
     let refused = table.subscribe(one, Kind::Channel, b"12345", ());
     assert_eq!(refused, Err(Error::NameTooLong { size: 5, limit: 4 }));
@@ -109,13 +109,14 @@ fn step() -> impl Strategy<Value = Step> {
 struct Model(BTreeSet<(SubscriberId, Kind, Bytes)>);
 
 impl Model {
-    fn reached(&self, kind: Kind, channel: &[u8]) -> BTreeSet<(SubscriberId, Kind, Bytes)> {
-        let hits = |(_, by, name): &&(SubscriberId, Kind, Bytes)| match by {
-            Kind::Sharded => kind == Kind::Sharded && name == channel,
-            Kind::Channel => kind != Kind::Sharded && name == channel,
-            Kind::Pattern => kind != Kind::Sharded && glob::matches(name, channel),
-        };
-        self.0.iter().filter(hits).cloned().collect()
+    fn recipients(&self, kind: Kind, channel: &[u8]) -> BTreeSet<(SubscriberId, Kind, Bytes)> {
+        let is_match =
+            |(_, subscribed_kind, name): &&(SubscriberId, Kind, Bytes)| match subscribed_kind {
+                Kind::Sharded => kind == Kind::Sharded && name == channel,
+                Kind::Channel => kind != Kind::Sharded && name == channel,
+                Kind::Pattern => kind != Kind::Sharded && glob::matches(name, channel),
+            };
+        self.0.iter().filter(is_match).cloned().collect()
     }
 }
 
@@ -127,29 +128,29 @@ proptest! {
         let mut ids: BTreeMap<usize, SubscriberId> = BTreeMap::new();
         for step in steps {
             match step {
-                Step::Subscribe(who, kind, name) => {
-                    let id = *ids.entry(who).or_insert_with(|| table.add(()));
+                Step::Subscribe(index, kind, name) => {
+                    let id = *ids.entry(index).or_insert_with(|| table.add(()));
                     let is_new = model.0.insert((id, kind, Bytes::from(name.clone())));
                     prop_assert_eq!(table.subscribe(id, kind, name.as_bytes(), ()), Ok(is_new));
                 }
-                Step::Unsubscribe(who, kind, name) => {
-                    let id = *ids.entry(who).or_insert_with(|| table.add(()));
-                    let was_there = model.0.remove(&(id, kind, Bytes::from(name.clone())));
-                    prop_assert_eq!(table.unsubscribe(id, kind, name.as_bytes()), was_there);
+                Step::Unsubscribe(index, kind, name) => {
+                    let id = *ids.entry(index).or_insert_with(|| table.add(()));
+                    let existed = model.0.remove(&(id, kind, Bytes::from(name.clone())));
+                    prop_assert_eq!(table.unsubscribe(id, kind, name.as_bytes()), existed);
                 }
-                Step::Leave(who) => {
-                    if let Some(id) = ids.remove(&who) {
+                Step::Leave(index) => {
+                    if let Some(id) = ids.remove(&index) {
                         table.remove(id);
                         model.0.retain(|(subscriber, _, _)| *subscriber != id);
                     }
                 }
                 Step::Publish(kind, channel) => {
-                    let found = reached(&table, kind, channel.as_bytes());
-                    prop_assert!(found.is_sorted_by_key(|m| m.1 == Kind::Pattern));
-                    let count = found.len();
-                    let found: BTreeSet<_> = found.into_iter().collect();
-                    prop_assert_eq!(found.len(), count);
-                    prop_assert_eq!(found, model.reached(kind, channel.as_bytes()));
+                    let matches = recipients(&table, kind, channel.as_bytes());
+                    prop_assert!(matches.is_sorted_by_key(|m| m.1 == Kind::Pattern));
+                    let count = matches.len();
+                    let matches: BTreeSet<_> = matches.into_iter().collect();
+                    prop_assert_eq!(matches.len(), count);
+                    prop_assert_eq!(matches, model.recipients(kind, channel.as_bytes()));
                 }
             }
             prop_assert_eq!(table.count, model.0.len());

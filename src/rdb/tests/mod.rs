@@ -115,7 +115,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_is_written_comes_back(value in value()) {
+    fn values_round_trip(value in value()) {
         prop_assert_eq!(restore(&payload(&value), Limits::NONE).unwrap(), value);
     }
 
@@ -126,12 +126,12 @@ proptest! {
     ) {
         let (kind, mut bytes) = put(&value);
         bytes.insert(0, kind.number());
-        for (place, byte) in changes {
-            let place = place.index(bytes.len());
-            bytes[place] = byte;
+        for (index, byte) in changes {
+            let index = index.index(bytes.len());
+            bytes[index] = byte;
         }
         end_payload(&mut bytes);
-        let _any = restore(&bytes, LIMITS);
+        let _result = restore(&bytes, LIMITS);
     }
 
     #[test]
@@ -146,7 +146,7 @@ proptest! {
         }
         bytes.insert(0, kind);
         end_payload(&mut bytes);
-        let _any = restore(&bytes, LIMITS);
+        let _result = restore(&bytes, LIMITS);
         let file = [&b"REDIS0011"[..], &bytes].concat();
         let mut reader = FileReader::new(&file[..]).unwrap();
         while let Ok(Some(_)) = reader.next_key() {}
@@ -154,23 +154,23 @@ proptest! {
 }
 
 #[test]
-fn limits_hold_whatever_a_length_says() {
-    let restored = |bytes: &[u8]| {
+fn limits_hold_for_any_declared_length() {
+    let error_of = |bytes: &[u8]| {
         let mut bytes = bytes.to_vec();
         end_payload(&mut bytes);
         restore(&bytes, LIMITS).unwrap_err().to_string()
     };
     let huge = [&[0, 0x81][..], &(1_u64 << 62).to_be_bytes()].concat();
-    assert_eq!(restored(&huge), "a value of more than 1048576 bytes, which is the limit");
-    assert_eq!(restored(&[0, 0x80, 0, 0x0f, 0, 0]), "cut short at byte 6");
+    assert_eq!(error_of(&huge), "a value of more than 1048576 bytes, which is the limit");
+    assert_eq!(error_of(&[0, 0x80, 0, 0x0f, 0, 0]), "cut short at byte 6");
     // A list of so many empty strings.
     let mut many = vec![1, 0x80, 0, 2, 0, 0];
     many.extend([0; 1 << 17]);
-    assert_eq!(restored(&many), "a value of more than 65536 elements, which is the limit");
+    assert_eq!(error_of(&many), "a value of more than 65536 elements, which is the limit");
     // Five compressed bytes cannot become half a megabyte.
     let bomb = [&[0, 0xc3, 5, 0x80, 0, 8, 0, 0][..], &[0, b'a', 0xe0, 1, 0]].concat();
-    assert_eq!(restored(&bomb), "a compressed string that cannot be read before byte 13");
-    assert_eq!(restored(&[2, 0]), "a collection without elements before byte 2");
+    assert_eq!(error_of(&bomb), "a compressed string that cannot be read before byte 13");
+    assert_eq!(error_of(&[2, 0]), "a collection without elements before byte 2");
 }
 
 #[test]
@@ -178,10 +178,10 @@ fn a_payload_of_redis_is_read_only_with_its_checksum() {
     // What redis-server 7.2.6 gives for DUMP behind `SET k hello`.
     let mut hello = *b"\x00\x05hello\x0b\x00\x0a\xad\x62\x05\x98\xab\xc9\x83";
     assert_eq!(restore(&hello, LIMITS).unwrap(), Value::String("hello".into()));
-    for place in 0..hello.len() {
-        hello[place] ^= 1;
-        assert!(matches!(restore(&hello, LIMITS), Err(Error::Version { .. })), "{place}");
-        hello[place] ^= 1;
+    for index in 0..hello.len() {
+        hello[index] ^= 1;
+        assert!(matches!(restore(&hello, LIMITS), Err(Error::Version { .. })), "{index}");
+        hello[index] ^= 1;
     }
     assert!(matches!(restore(b"", LIMITS), Err(Error::Version { .. })));
 }
@@ -234,7 +234,7 @@ fn read(file: &[u8]) -> (BTreeMap<String, String>, Vec<LeftOut>) {
 /// Files that these servers saved behind the same commands, with low limits for packed encodings, so that each type stands there in
 /// all the encodings that the version has.
 #[test]
-fn files_of_all_versions_hold_the_same() {
+fn files_of_all_versions_decode_to_the_same_keys() {
     let (keys, left_out) = read(include_bytes!("redis-7.2.rdb"));
     let long =
         format!("0 a 1 -2 300 -70000 1099511627776 {} {} e", "c".repeat(80), "d".repeat(200));
@@ -271,7 +271,7 @@ fn files_of_all_versions_hold_the_same() {
         // Each byte counts, and a file that ends early is no file.
         for length in 0..file.len() {
             let mut reader = FileReader::new(&file[..length]);
-            let is_cut = reader.as_mut().map_or(true, |reader| {
+            let is_error = reader.as_mut().map_or(true, |reader| {
                 loop {
                     match reader.next_key() {
                         Ok(Some(_)) => {}
@@ -280,7 +280,7 @@ fn files_of_all_versions_hold_the_same() {
                     }
                 }
             });
-            assert!(is_cut, "{version} cut at {length}");
+            assert!(is_error, "{version} cut at {length}");
         }
     }
 }
@@ -312,7 +312,7 @@ fn the_oldest_encodings_are_read() {
 }
 
 #[test]
-fn a_value_of_a_module_is_named() {
+fn module_value_error_names_key_and_type() {
     // The type `ReJSON-RL` in version 0, as a key `doc` of a file.
     let name = b"ReJSON-RL".iter().fold(0_u64, |id, letter| {
         let letters = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -381,7 +381,7 @@ fn metadata_of_a_key_is_left_out() {
 }
 
 #[test]
-fn an_error_for_something_newer_names_the_version() {
+fn unsupported_format_errors_name_the_version() {
     let refusal = |file: &[u8]| {
         let mut reader = FileReader::open(file).unwrap();
         let error = reader.next_key().unwrap_err();

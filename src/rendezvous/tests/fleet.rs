@@ -20,8 +20,8 @@ fn start((_, folder): &(TempDir, PathBuf), url: &Url) -> Process {
     let mut config = Config::default();
     config.node.host = Some(folder.display().to_string());
     let options = Options::default().folder(folder).url(url.clone());
-    Process::of(async {
-        timeout(DEADLINE * 2, options.start("other", config)).await.unwrap().unwrap()
+    Process::new(async {
+        timeout(TEST_TIMEOUT * 2, options.start("other", config)).await.unwrap().unwrap()
     })
 }
 
@@ -37,22 +37,25 @@ fn a_machine_stays_a_seed_when_its_first_process_ends() {
     second.set("before");
     first.runtime.block_on(first.node.leave());
     first.kill();
-    let answers = async {
+    let until_healthy = async {
         while examine(&url).await.unwrap().iter().any(|it| it.verdict != Verdict::Good) {
             until(|| UdpSocket::bind(seed).is_err()).await;
         }
     };
-    second.runtime.block_on(async { timeout(DEADLINE, answers).await }).unwrap();
+    second.runtime.block_on(async { timeout(TEST_TIMEOUT, until_healthy).await }).unwrap();
     let third = start(&b, &url);
     assert_eq!(formation(&third.node), formation(&second.node));
-    third.has(&["before"]);
-    let found = third.runtime.block_on(examine(&url)).unwrap();
-    assert!(found.len() == 5 && found.iter().all(|it| it.verdict == Verdict::Good), "{found:#?}");
-    let other: Url = format!("quorate://{}@{seed}/game", "6f".repeat(32)).parse().unwrap();
-    let found = third.runtime.block_on(examine(&other)).unwrap();
+    third.assert_keys(&["before"]);
+    let findings = third.runtime.block_on(examine(&url)).unwrap();
     assert!(
-        found.iter().any(|it| it.verdict == Verdict::Bad && it.text.contains("secret")),
-        "{found:#?}"
+        findings.len() == 5 && findings.iter().all(|it| it.verdict == Verdict::Good),
+        "{findings:#?}"
+    );
+    let other: Url = format!("quorate://{}@{seed}/game", "6f".repeat(32)).parse().unwrap();
+    let findings = third.runtime.block_on(examine(&other)).unwrap();
+    assert!(
+        findings.iter().any(|it| it.verdict == Verdict::Bad && it.text.contains("secret")),
+        "{findings:#?}"
     );
 }
 
@@ -66,7 +69,7 @@ fn the_state_outlives_a_kill_and_a_stop_of_the_whole_fleet() {
     second.set("stopped");
     second.runtime.block_on(second.node.leave());
     second.kill();
-    start(&a, &url).has(&["killed", "stopped"]);
+    start(&a, &url).assert_keys(&["killed", "stopped"]);
 }
 
 #[test]
@@ -75,17 +78,17 @@ fn a_crashed_machine_brings_back_the_writes_that_only_its_journals_have() {
     let (one, two, mut survivor) = (start(&a, &url), start(&a, &url), start(&b, &url));
     one.runtime.block_on(until(|| survivor.node.status().voters.len() == 3));
     survivor.set("everywhere");
-    survivor.stop();
+    survivor.suspend();
     // Its links end, so that nothing waits in its socket.
-    let is_apart =
+    let is_disconnected =
         || one.node.status().lanes.iter().all(|it| it.peer != survivor.node.id() || !it.up);
-    one.runtime.block_on(until(|| is_apart() && one.node.status().sessions == 2));
+    one.runtime.block_on(until(|| is_disconnected() && one.node.status().sessions == 2));
     one.set("here");
     one.kill();
     two.kill();
-    survivor.wake();
+    survivor.resume();
     let restarted = start(&a, &url);
-    restarted.has(&["everywhere"]);
+    restarted.assert_keys(&["everywhere"]);
     survivor.set("after");
     assert_eq!(
         survivor.runtime.block_on(survivor.node.command(command("DBSIZE"))),
@@ -94,13 +97,13 @@ fn a_crashed_machine_brings_back_the_writes_that_only_its_journals_have() {
 }
 
 #[test]
-fn a_machine_that_starts_late_brings_its_state() {
+fn the_state_of_a_machine_that_starts_late_is_merged() {
     let (url, a, b) = (url(4), folder(), folder());
     let first = start(&a, &url);
     first.set("kept");
     first.kill();
     let empty = start(&b, &url);
     let _late = start(&a, &url);
-    let carried = async { while !has(&empty.node, "kept").await {} };
-    empty.runtime.block_on(async { timeout(DEADLINE, carried).await }).unwrap();
+    let until_merged = async { while !has_key(&empty.node, "kept").await {} };
+    empty.runtime.block_on(async { timeout(TEST_TIMEOUT, until_merged).await }).unwrap();
 }

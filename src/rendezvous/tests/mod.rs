@@ -15,26 +15,26 @@ use futures_util::future::join_all;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::place::{MeetingPlace, Member};
+use super::cluster_dir::{ClusterDir, Member};
 use super::*;
 use crate::command::{Command, Reply};
 use crate::host::{Place, Share};
 use crate::ids;
 
-const DEADLINE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn folder() -> (TempDir, PathBuf) {
-    let outer = tempfile::tempdir().unwrap();
-    let folder = outer.path().join("meeting");
-    (outer, folder)
+    let temp = tempfile::tempdir().unwrap();
+    let folder = temp.path().join("meeting");
+    (temp, folder)
 }
 
-fn place(folder: &Path) -> MeetingPlace {
-    MeetingPlace::open(folder, "game").unwrap()
+fn cluster_dir(folder: &Path) -> ClusterDir {
+    ClusterDir::open(folder, "game").unwrap()
 }
 
 async fn join(folder: &Path) -> Node {
-    let started = timeout(DEADLINE, start_in(folder, "game", Config::default()));
+    let started = timeout(TEST_TIMEOUT, start_in(folder, "game", Config::default()));
     started.await.expect("it takes too long").unwrap()
 }
 
@@ -43,96 +43,100 @@ fn formation(node: &Node) -> Option<String> {
 }
 
 #[track_caller]
-fn is_one_cluster(nodes: &[Node]) {
+fn assert_one_cluster(nodes: &[Node]) {
     let formations: BTreeSet<_> = nodes.iter().map(formation).collect();
     assert!(formations.len() == 1 && !formations.contains(&None), "{formations:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn those_who_start_at_once_form_one_cluster() {
-    let (_outer, folder) = folder();
-    let began = Instant::now();
+async fn concurrent_starts_form_one_cluster() {
+    let (_temp, folder) = folder();
+    let started = Instant::now();
     let nodes = join_all((0..6).map(|_| join(&folder))).await;
-    is_one_cluster(&nodes);
-    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
-    let members = place(&folder).members(&place(&folder).locks(None)).unwrap();
+    assert_one_cluster(&nodes);
+    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
+    let members = cluster_dir(&folder).members(&cluster_dir(&folder).locks(None)).unwrap();
     assert_eq!(members.len(), 6);
     assert!(nodes.iter().all(|node| members[&node.id()].address == node.address()));
     join_all(nodes.iter().map(Node::leave)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn who_leaves_is_shown_no_more_and_who_comes_when_all_are_gone_forms_anew() {
-    let (_outer, folder) = folder();
+async fn leavers_are_unlisted_and_a_start_after_the_last_bootstraps_again() {
+    let (_temp, folder) = folder();
     let (one, two) = (join(&folder).await, join(&folder).await);
-    is_one_cluster(&[one.clone(), two.clone()]);
+    assert_one_cluster(&[one.clone(), two.clone()]);
     let first = formation(&one);
-    let secret = place(&folder).secret().unwrap();
+    let secret = cluster_dir(&folder).secret().unwrap();
     assert!(secret.is_some());
     one.leave().await;
     let three = join(&folder).await;
-    is_one_cluster(&[two.clone(), three.clone()]);
+    assert_one_cluster(&[two.clone(), three.clone()]);
     assert_eq!(formation(&three), first);
     two.leave().await;
     three.leave().await;
-    let until = Instant::now() + DEADLINE;
-    while !place(&folder).members(&place(&folder).locks(None)).unwrap().is_empty() {
-        assert!(Instant::now() < until, "members are shown that have left");
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while !cluster_dir(&folder).members(&cluster_dir(&folder).locks(None)).unwrap().is_empty() {
+        assert!(Instant::now() < deadline, "members are shown that have left");
         sleep(Duration::from_millis(10)).await;
     }
     let four = join(&folder).await;
     assert_ne!(formation(&four), first);
-    assert_eq!(place(&folder).secret().unwrap(), secret, "it is made once");
+    assert_eq!(cluster_dir(&folder).secret().unwrap(), secret, "it is made once");
     four.leave().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn who_joins_through_one_that_dies_forms_by_itself() {
-    let (_outer, folder) = folder();
-    let place = place(&folder);
-    place.secret_or_new().unwrap();
+async fn a_joiner_bootstraps_if_its_only_seed_dies() {
+    let (_temp, folder) = folder();
+    let dir = cluster_dir(&folder);
+    dir.secret_or_new().unwrap();
     // It is in a cluster, as its file has it, and lives, but no node answers at its address.
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let dying = ids::NodeId::from_random(7);
-    let held = place.locks(None).hold(dying, false).unwrap();
-    place.show(dying, socket.local_addr().unwrap(), None).unwrap();
-    let started = tokio::spawn({
+    let lock = dir.locks(None).hold(dying, false).unwrap();
+    dir.write_member(dying, socket.local_addr().unwrap(), None).unwrap();
+    let join_task = tokio::spawn({
         let folder = folder.clone();
         async move { join(&folder).await }
     });
     // No process may form a cluster while another joins.
     let deadline = Instant::now() + Duration::from_secs(20);
-    while place.turn(Share::Alone).unwrap().is_some() {
+    while dir.startup_lock(Share::Alone).unwrap().is_some() {
         assert!(Instant::now() < deadline, "it does not begin to join");
         sleep(Duration::from_millis(10)).await;
     }
-    assert!(!started.is_finished());
-    drop(held);
-    let node = started.await.unwrap();
+    assert!(!join_task.is_finished());
+    drop(lock);
+    let node = join_task.await.unwrap();
     assert!(formation(&node).is_some());
-    assert_eq!(place.members(&place.locks(None)).unwrap().len(), 1, "the dead one is cleared away");
+    assert_eq!(dir.members(&dir.locks(None)).unwrap().len(), 1, "the dead one is cleared away");
     node.leave().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn who_cannot_join_the_living_gives_up_after_a_while() {
-    let (_outer, folder) = folder();
-    let place = place(&folder);
-    place.secret_or_new().unwrap();
+async fn joining_an_unresponsive_member_times_out() {
+    let (_temp, folder) = folder();
+    let dir = cluster_dir(&folder);
+    dir.secret_or_new().unwrap();
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let stopped = ids::NodeId::from_random(7);
-    let _held = place.locks(None).hold(stopped, false).unwrap();
-    place.show(stopped, socket.local_addr().unwrap(), None).unwrap();
-    let config = fit(Config::default(), "game".parse().unwrap(), &place).unwrap();
-    let late =
-        meet::meet(&place, &config, KEEP_STATE, Duration::from_millis(300)).await.unwrap_err();
-    let text = late.to_string();
+    let _lock = dir.locks(None).hold(stopped, false).unwrap();
+    dir.write_member(stopped, socket.local_addr().unwrap(), None).unwrap();
+    let config = adapt_config(Config::default(), "game".parse().unwrap(), &dir).unwrap();
+    let error =
+        startup::join_or_bootstrap(&dir, &config, DEFAULT_KEEP_STATE, Duration::from_millis(300))
+            .await
+            .unwrap_err();
+    let text = error.to_string();
     assert!(text.contains("1 living processes"), "{text}");
     // No process forms a cluster, however long it takes: alone in turn, but not alone.
-    let _turn = place.turn(Share::Alone).unwrap().unwrap();
-    let late =
-        meet::meet(&place, &config, KEEP_STATE, Duration::from_millis(100)).await.unwrap_err();
-    assert!(matches!(late, Error::Late { .. }), "{late}");
+    let _startup_lock = dir.startup_lock(Share::Alone).unwrap().unwrap();
+    let error =
+        startup::join_or_bootstrap(&dir, &config, DEFAULT_KEEP_STATE, Duration::from_millis(100))
+            .await
+            .unwrap_err();
+    assert!(matches!(error, Error::Late { .. }), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -146,18 +150,24 @@ async fn clusters_of_two_names_or_folders_do_not_meet() {
 }
 
 #[tokio::test]
-async fn what_contradicts_a_rendezvous_is_refused() {
-    let (_outer, folder) = folder();
-    let refused = async |name: &str, change: fn(&mut Config)| {
+async fn conflicting_settings_are_rejected() {
+    let (_temp, folder) = folder();
+    let start_error = async |name: &str, change: fn(&mut Config)| {
         let mut config = Config::default();
         change(&mut config);
         start_in(&folder, name, config).await.unwrap_err().to_string()
     };
     for (text, expected) in [
-        (refused("game", |config| config.node.seeds = vec!["a:1".into()]).await, "node.seeds"),
-        (refused("game", |config| config.node.data_dir = Some("d".into())).await, "node.data_dir"),
-        (refused("game", |config| config.cluster.bootstrap_expect = 2).await, "bootstrap_expect"),
-        (refused("../game", |_| {}).await, "'../game'"),
+        (start_error("game", |config| config.node.seeds = vec!["a:1".into()]).await, "node.seeds"),
+        (
+            start_error("game", |config| config.node.data_dir = Some("d".into())).await,
+            "node.data_dir",
+        ),
+        (
+            start_error("game", |config| config.cluster.bootstrap_expect = 2).await,
+            "bootstrap_expect",
+        ),
+        (start_error("../game", |_| {}).await, "'../game'"),
     ] {
         assert!(text.contains(expected), "{text}");
     }
@@ -170,13 +180,13 @@ async fn a_folder_of_another_user_is_refused() {
     let start = async |folder: &Path| {
         start_in(folder, "game", Config::default()).await.unwrap_err().to_string()
     };
-    let (_outer, shared) = folder();
+    let (_temp, shared) = folder();
     std::fs::create_dir(&shared).unwrap();
     std::fs::set_permissions(&shared, std::fs::Permissions::from_mode(0o777)).unwrap();
     let text = start(&shared).await;
     assert!(text.contains("can be changed by other users"), "{text}");
     // Who may make files in any folder need not own it.
-    let (_outer, theirs) = folder();
+    let (_temp, theirs) = folder();
     std::fs::create_dir(&theirs).unwrap();
     if std::os::unix::fs::chown(&theirs, Some(12_345), None).is_ok() {
         let text = start(&theirs).await;
@@ -185,29 +195,29 @@ async fn a_folder_of_another_user_is_refused() {
 }
 
 #[test]
-fn a_member_counts_while_its_lock_is_held_and_its_file_comes_back() {
-    let (_outer, folder) = folder();
-    let place = place(&folder);
-    let locks: Place = place.locks(None);
+fn a_member_is_listed_while_its_lock_is_held_and_its_files_can_be_rewritten() {
+    let (_temp, folder) = folder();
+    let dir = cluster_dir(&folder);
+    let locks: Place = dir.locks(None);
     let (node, address) = (ids::NodeId::from_random(7), "127.0.0.1:7400".parse().unwrap());
-    let held = locks.hold(node, false).unwrap();
-    let secret = place.secret_or_new().unwrap();
-    assert!(place.members(&locks).unwrap().is_empty(), "it lives, but is in no cluster");
+    let lock = locks.hold(node, false).unwrap();
+    let secret = dir.secret_or_new().unwrap();
+    assert!(dir.members(&locks).unwrap().is_empty(), "it lives, but is in no cluster");
     for file in ["secret".to_owned(), format!("{node}.member")] {
-        place.show(node, address, Some(&secret)).unwrap();
-        assert!(place.is_shown(node, true).unwrap());
-        std::fs::remove_file(place.path().join(file)).unwrap();
-        assert!(!place.is_shown(node, true).unwrap());
-        place.show(node, address, Some(&secret)).unwrap();
+        dir.write_member(node, address, Some(&secret)).unwrap();
+        assert!(dir.has_member_files(node, true).unwrap());
+        std::fs::remove_file(dir.path().join(file)).unwrap();
+        assert!(!dir.has_member_files(node, true).unwrap());
+        dir.write_member(node, address, Some(&secret)).unwrap();
         assert_eq!(
-            place.members(&locks).unwrap(),
-            [(node, Member { address, leaves: false })].into()
+            dir.members(&locks).unwrap(),
+            [(node, Member { address, is_leaving: false })].into()
         );
-        assert_eq!(place.secret().unwrap().as_ref(), Some(&secret));
+        assert_eq!(dir.secret().unwrap().as_ref(), Some(&secret));
     }
-    drop(held);
-    assert!(place.members(&locks).unwrap().is_empty());
-    assert!(!place.path().join(format!("{node}.member")).exists(), "it is cleared away");
+    drop(lock);
+    assert!(dir.members(&locks).unwrap().is_empty());
+    assert!(!dir.path().join(format!("{node}.member")).exists(), "it is cleared away");
 }
 
 fn command(words: &str) -> Command {
@@ -219,34 +229,34 @@ async fn set(node: &Node, key: &str) {
     assert_eq!(node.command(command(&format!("SET {key} 1"))).await.unwrap(), Reply::Ok);
 }
 
-async fn has(node: &Node, key: &str) -> bool {
+async fn has_key(node: &Node, key: &str) -> bool {
     node.command(command(&format!("EXISTS {key}"))).await.unwrap() == Reply::Integer(1)
 }
 
 fn is_saved(folder: &Path) -> bool {
-    place(folder).saved(Duration::MAX).unwrap().is_some()
+    cluster_dir(folder).saved_state(Duration::MAX).unwrap().is_some()
 }
 
 /// Starts a process, writes a key and leaves; gives the folder and the file of the state.
-async fn saved() -> (TempDir, PathBuf, PathBuf) {
-    let (outer, folder) = folder();
+async fn folder_with_saved_state() -> (TempDir, PathBuf, PathBuf) {
+    let (temp, folder) = folder();
     let node = join(&folder).await;
     set(&node, "kept").await;
     node.leave().await;
-    let state = place(&folder).path().join("state");
+    let state = cluster_dir(&folder).path().join("state");
     assert!(is_saved(&folder), "the last one saves the state");
-    (outer, folder, state)
+    (temp, folder, state)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_last_process_leaves_the_state_to_the_next_which_loads_it_once() {
-    let (_outer, folder) = folder();
+    let (_temp, folder) = folder();
     let node = join(&folder).await;
     set(&node, "kept").await;
     let bound = node.bound().command(command("SET bound 1")).await;
     assert_eq!(bound.unwrap(), Reply::Ok);
     node.leave().await;
-    let state = place(&folder).path().join("state");
+    let state = cluster_dir(&folder).path().join("state");
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
@@ -254,20 +264,20 @@ async fn the_last_process_leaves_the_state_to_the_next_which_loads_it_once() {
         assert_eq!(mode & 0o777, 0o600, "this user alone reads it");
     }
     let other = start_in(&folder, "other", Config::default()).await.unwrap();
-    assert!(!has(&other, "kept").await, "it is of another cluster");
+    assert!(!has_key(&other, "kept").await, "it is of another cluster");
     let nodes = join_all((0..3).map(|_| join(&folder))).await;
-    is_one_cluster(&nodes);
+    assert_one_cluster(&nodes);
     assert!(!is_saved(&folder), "it is loaded once");
     for node in &nodes {
-        assert!(has(node, "kept").await);
-        assert!(!has(node, "bound").await, "it ended with its process");
+        assert!(has_key(node, "kept").await);
+        assert!(!has_key(node, "bound").await, "it ended with its process");
     }
     join_all(nodes.iter().chain([&other]).map(Node::leave)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_write_is_lost_by_processes_that_are_replaced_one_after_the_other() {
-    let (_outer, folder) = folder();
+    let (_temp, folder) = folder();
     let mut nodes = [join(&folder).await, join(&folder).await];
     for round in 0..4 {
         set(&nodes[0], &format!("first{round}")).await;
@@ -279,18 +289,18 @@ async fn no_write_is_lost_by_processes_that_are_replaced_one_after_the_other() {
         };
         let (first, ()) = tokio::join!(join(&folder), leaving);
         nodes = [first, join(&folder).await];
-        is_one_cluster(&nodes);
+        assert_one_cluster(&nodes);
         for written in 0..=round {
-            assert!(has(&nodes[0], &format!("first{written}")).await, "{written} of {round}");
-            assert!(has(&nodes[1], &format!("second{written}")).await, "{written} of {round}");
+            assert!(has_key(&nodes[0], &format!("first{written}")).await, "{written} of {round}");
+            assert!(has_key(&nodes[1], &format!("second{written}")).await, "{written} of {round}");
         }
     }
     join_all(nodes.iter().map(Node::leave)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn of_several_that_leave_at_once_one_saves_what_all_have_written() {
-    let (_outer, folder) = folder();
+async fn concurrent_leaves_save_every_write() {
+    let (_temp, folder) = folder();
     let nodes = join_all((0..4).map(|_| join(&folder))).await;
     for (number, node) in nodes.iter().enumerate() {
         set(node, &format!("k{number}")).await;
@@ -298,84 +308,86 @@ async fn of_several_that_leave_at_once_one_saves_what_all_have_written() {
     join_all(nodes.iter().map(Node::leave)).await;
     let next = join(&folder).await;
     for number in 0..nodes.len() {
-        assert!(has(&next, &format!("k{number}")).await, "{number}");
+        assert!(has_key(&next, &format!("k{number}")).await, "{number}");
     }
     next.leave().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn who_counts_on_one_that_dies_before_it_has_taken_over_saves_the_state() {
-    let (_outer, folder) = folder();
-    let place = place(&folder);
+async fn a_leaver_saves_the_state_if_its_successor_dies_first() {
+    let (_temp, folder) = folder();
+    let dir = cluster_dir(&folder);
     let last = join(&folder).await;
     set(&last, "k").await;
     // It is shown as a member, and its process is killed before it has the state.
     let dying = ids::NodeId::from_random(7);
-    let held = place.locks(None).hold(dying, false).unwrap();
-    place.show(dying, "127.0.0.1:9".parse().unwrap(), None).unwrap();
-    let leaving = tokio::spawn({
+    let lock = dir.locks(None).hold(dying, false).unwrap();
+    dir.write_member(dying, "127.0.0.1:9".parse().unwrap(), None).unwrap();
+    let leave_task = tokio::spawn({
         let last = last.clone();
         async move { last.leave().await }
     });
-    let until = Instant::now() + DEADLINE;
-    while !place.members(&place.locks(None)).unwrap()[&last.id()].leaves {
-        assert!(Instant::now() < until, "it does not leave");
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while !dir.members(&dir.locks(None)).unwrap()[&last.id()].is_leaving {
+        assert!(Instant::now() < deadline, "it does not leave");
         sleep(Duration::from_millis(1)).await;
     }
-    drop(held);
-    leaving.await.unwrap();
+    drop(lock);
+    leave_task.await.unwrap();
     let next = join(&folder).await;
-    assert!(has(&next, "k").await);
+    assert!(has_key(&next, "k").await);
     next.leave().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_process_that_never_ends_joining_does_not_keep_the_last_one_from_saving() {
-    let (_outer, folder) = folder();
+async fn a_stuck_joiner_does_not_prevent_the_last_member_from_saving() {
+    let (_temp, folder) = folder();
     let node = join(&folder).await;
     set(&node, "kept").await;
-    let joining = place(&folder).turn(Share::Together).unwrap().unwrap();
-    timeout(DEADLINE, node.leave()).await.expect("it leaves in bounded time");
-    drop(joining);
+    let joiner_lock = cluster_dir(&folder).startup_lock(Share::Together).unwrap().unwrap();
+    timeout(TEST_TIMEOUT, node.leave()).await.expect("it leaves in bounded time");
+    drop(joiner_lock);
     let next = join(&folder).await;
-    assert!(has(&next, "kept").await);
+    assert!(has_key(&next, "kept").await);
     next.leave().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_last_one_saves_although_a_process_that_is_still_joining_has_taken_over() {
-    let (_outer, folder) = folder();
+async fn the_last_member_saves_even_if_an_unlisted_joiner_has_taken_over() {
+    let (_temp, folder) = folder();
     let last = join(&folder).await;
     // It is in the cluster, and not yet a member in the folder.
-    let turn = place(&folder).turn(Share::Together).unwrap().unwrap();
+    let startup_lock = cluster_dir(&folder).startup_lock(Share::Together).unwrap().unwrap();
     let mut config = last.config().clone();
     config.node.seeds = vec![last.address().to_string()];
-    let joining = Node::start(config).await.unwrap();
-    until(|| joining.consensus().votes()).await;
+    let joiner = Node::start(config).await.unwrap();
+    until(|| joiner.consensus().votes()).await;
     set(&last, "kept").await;
     last.leave().await;
     assert!(is_saved(&folder), "the one that joins begins again from the folder");
-    joining.leave().await;
-    drop(turn);
+    joiner.leave().await;
+    drop(startup_lock);
     let next = join(&folder).await;
-    assert!(has(&next, "kept").await);
+    assert!(has_key(&next, "kept").await);
     next.leave().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_state_is_loaded_again_when_the_process_that_did_so_died_on_the_way() {
-    let (_outer, folder, _) = saved().await;
+async fn a_saved_state_survives_the_death_of_the_process_loading_it() {
+    let (_temp, folder, _) = folder_with_saved_state().await;
     // It was shown already, and has not removed the file yet.
-    place(&folder).show(ids::NodeId::from_random(7), "127.0.0.1:1".parse().unwrap(), None).unwrap();
+    cluster_dir(&folder)
+        .write_member(ids::NodeId::from_random(7), "127.0.0.1:1".parse().unwrap(), None)
+        .unwrap();
     let next = join(&folder).await;
-    assert!(has(&next, "kept").await);
+    assert!(has_key(&next, "kept").await);
     assert!(!is_saved(&folder));
     next.leave().await;
 }
 
 /// Adds the journals of `folder` to `after`, as they would lie there if all processes were killed now.
 fn copy_journals(folder: &Path, after: &Path) {
-    let (from, to) = (place(folder), place(after));
+    let (from, to) = (cluster_dir(folder), cluster_dir(after));
     for file in from.journals().into_iter().flat_map(|name| [name.base(), name.entries()]) {
         if from.path().join(&file).exists() && !to.path().join(&file).exists() {
             std::fs::copy(from.path().join(&file), to.path().join(&file)).unwrap();
@@ -383,9 +395,9 @@ fn copy_journals(folder: &Path, after: &Path) {
     }
 }
 
-async fn until(is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !is_so() {
+async fn until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while !condition() {
         assert!(Instant::now() < deadline, "it takes too long");
         sleep(Duration::from_millis(10)).await;
     }
@@ -393,11 +405,11 @@ async fn until(is_so: impl Fn() -> bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn killed_processes_leave_every_acknowledged_write_in_the_longest_journal() {
-    let ((_outer, before, _), (_other, after)) = (saved().await, folder());
+    let ((_temp, before, _), (_other, after)) = (folder_with_saved_state().await, folder());
     let first = join(&before).await;
     copy_journals(&before, &after);
     let second = join(&before).await;
-    until(|| place(&before).young_journals(KEEP_STATE).len() == 2).await;
+    until(|| cluster_dir(&before).usable_journals(DEFAULT_KEEP_STATE).len() == 2).await;
     first.leave().await;
     second.bound().command(command("SET bound 1")).await.unwrap();
     second.command(command("EVAL redis.call('incr','count') 0")).await.unwrap();
@@ -405,23 +417,27 @@ async fn killed_processes_leave_every_acknowledged_write_in_the_longest_journal(
     second.command(command(&format!("SADD many {}", many.join(" ")))).await.unwrap();
     copy_journals(&before, &after);
     let next = join(&after).await;
-    assert!(has(&next, "kept").await && has(&next, "many").await && !has(&next, "bound").await);
+    assert!(
+        has_key(&next, "kept").await
+            && has_key(&next, "many").await
+            && !has_key(&next, "bound").await
+    );
     assert_eq!(next.command(command("INCR count")).await.unwrap(), Reply::Integer(2));
-    assert!(place(&after).journals().iter().all(|name| name.node == next.id()));
+    assert!(cluster_dir(&after).journals().iter().all(|name| name.node == next.id()));
     join_all([&second, &next].map(Node::leave)).await;
-    assert!(place(&after).journals().is_empty(), "the saved state takes their place");
+    assert!(cluster_dir(&after).journals().is_empty(), "the saved state takes their place");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_long_journal_is_renewed_and_counts_each_entry_once() {
-    let ((_outer, before), (_other, after)) = (folder(), folder());
+async fn a_long_journal_is_rotated_and_replays_each_entry_once() {
+    let ((_temp, before), (_other, after)) = (folder(), folder());
     let killed = join(&before).await;
     let large = command(&format!("SET large {}", "x".repeat(1024 * 1024)));
     for _ in 0..20 {
         killed.command(large.clone()).await.unwrap();
         killed.command(command("INCR count")).await.unwrap();
     }
-    until(|| place(&before).journals().iter().all(|name| name.generation == 2)).await;
+    until(|| cluster_dir(&before).journals().iter().all(|name| name.generation == 2)).await;
     copy_journals(&before, &after);
     let next = join(&after).await;
     assert_eq!(next.command(command("INCR count")).await.unwrap(), Reply::Integer(21));
@@ -429,21 +445,21 @@ async fn a_long_journal_is_renewed_and_counts_each_entry_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_torn_journal_counts_up_to_the_tear_and_an_old_one_not_at_all() {
-    let (_outer, before) = folder();
+async fn a_torn_journal_is_replayed_up_to_the_tear_and_an_old_one_is_ignored() {
+    let (_temp, before) = folder();
     let killed = join(&before).await;
     set(&killed, "kept").await;
     killed.command(command(&format!("SET torn {}", "x".repeat(10_000)))).await.unwrap();
-    for (age, is_kept) in [(Duration::ZERO, true), (KEEP_STATE * 2, false)] {
+    for (age, is_kept) in [(Duration::ZERO, true), (DEFAULT_KEEP_STATE * 2, false)] {
         let (_other, after) = folder();
         copy_journals(&before, &after);
-        let name = place(&after).journals().pop_first().unwrap().entries();
-        let file = std::fs::File::options().write(true).open(place(&after).path().join(name));
+        let name = cluster_dir(&after).journals().pop_first().unwrap().entries();
+        let file = std::fs::File::options().write(true).open(cluster_dir(&after).path().join(name));
         let file = file.unwrap();
         file.set_len(5_000).unwrap();
         file.set_modified(file.metadata().unwrap().modified().unwrap() - age).unwrap();
         let next = join(&after).await;
-        assert_eq!((has(&next, "kept").await, has(&next, "torn").await), (is_kept, false));
+        assert_eq!((has_key(&next, "kept").await, has_key(&next, "torn").await), (is_kept, false));
         next.leave().await;
     }
     killed.leave().await;
@@ -452,13 +468,13 @@ async fn a_torn_journal_counts_up_to_the_tear_and_an_old_one_not_at_all() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_state_that_is_old_or_unwanted_is_removed() {
     for keep_state in [Duration::from_secs(60), Duration::ZERO] {
-        let (_outer, folder, state) = saved().await;
+        let (_temp, folder, state) = folder_with_saved_state().await;
         let file = std::fs::File::options().write(true).open(&state).unwrap();
         let written = file.metadata().unwrap().modified().unwrap();
         file.set_modified(written - Duration::from_secs(61)).unwrap();
         let options = Options::default().folder(&folder).keep_state(keep_state);
         let next = options.start("game", Config::default()).await.unwrap();
-        assert!(!has(&next, "kept").await);
+        assert!(!has_key(&next, "kept").await);
         assert!(!is_saved(&folder));
         next.leave().await;
         assert_eq!(state.exists(), !keep_state.is_zero(), "zero saves nothing");
@@ -467,45 +483,45 @@ async fn a_state_that_is_old_or_unwanted_is_removed() {
 
 #[tokio::test]
 async fn a_state_above_the_limit_leaves_no_file() {
-    let (_outer, folder) = folder();
-    let place = place(&folder);
-    let (pieces, inbox) = tokio::sync::mpsc::channel(2);
-    pieces.try_send("12345".into()).unwrap();
-    pieces.try_send("67890".into()).unwrap();
-    drop(pieces);
-    let path = place.path().join("state");
-    let saving = move || saved::write_whole(&path, inbox, bytesize::ByteSize::b(9));
-    let saved = tokio::task::spawn_blocking(saving).await.unwrap();
+    let (_temp, folder) = folder();
+    let dir = cluster_dir(&folder);
+    let (sender, receiver) = tokio::sync::mpsc::channel(2);
+    sender.try_send("12345".into()).unwrap();
+    sender.try_send("67890".into()).unwrap();
+    drop(sender);
+    let path = dir.path().join("state");
+    let save = move || state_file::write_atomically(&path, receiver, bytesize::ByteSize::b(9));
+    let saved = tokio::task::spawn_blocking(save).await.unwrap();
     assert!(saved.unwrap_err().to_string().contains("exceeds the limit of 9 B"));
-    assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 0);
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_swept_folder_comes_back_with_its_lock_and_its_journal() {
-    let (outer, folder) = folder();
-    let (first, place) = (join(&folder).await, place(&folder));
+async fn a_deleted_folder_is_recreated_with_its_lock_and_journal() {
+    let (temp, folder) = folder();
+    let (first, dir) = (join(&folder).await, cluster_dir(&folder));
     set(&first, "kept").await;
-    std::fs::rename(&folder, outer.path().join("swept")).unwrap();
-    let is_member = || place.members(&place.locks(None)).is_ok_and(|all| all.len() == 1);
-    until(|| is_member() && place.young_journals(KEEP_STATE).len() == 1).await;
+    std::fs::rename(&folder, temp.path().join("swept")).unwrap();
+    let is_member = || dir.members(&dir.locks(None)).is_ok_and(|all| all.len() == 1);
+    until(|| is_member() && dir.usable_journals(DEFAULT_KEEP_STATE).len() == 1).await;
     let second = join(&folder).await;
-    is_one_cluster(&[first.clone(), second.clone()]);
-    assert!(has(&second, "kept").await);
+    assert_one_cluster(&[first.clone(), second.clone()]);
+    assert!(has_key(&second, "kept").await);
     tokio::join!(first.leave(), second.leave());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_state_that_cannot_be_saved_is_reported_and_keeps_its_journal() {
-    let (_outer, folder) = folder();
-    let (node, obstacle) = (join(&folder).await, place(&folder).path().join("state.new"));
+    let (_temp, folder) = folder();
+    let (node, obstacle) = (join(&folder).await, cluster_dir(&folder).path().join("state.new"));
     set(&node, "kept").await;
     std::fs::create_dir(&obstacle).unwrap();
     node.leave().await;
     assert!(node.status().problems.contains(&node.unsaved().unwrap()));
     std::fs::remove_dir(obstacle).unwrap();
     let next = join(&folder).await;
-    assert!(has(&next, "kept").await);
+    assert!(has_key(&next, "kept").await);
     next.leave().await;
     assert_eq!(next.unsaved(), None);
 }

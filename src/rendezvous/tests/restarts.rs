@@ -14,10 +14,10 @@ use crate::storage::{SimDisk, Survival};
 use crate::time::{Clock, Timestamp};
 use crate::transport::{MemoryNetwork, Socket};
 
-const LIST: &str = "10.0.0.1,10.0.0.2";
+const SEEDS: &str = "10.0.0.1,10.0.0.2";
 
 struct Fleet {
-    outer: TempDir,
+    root: TempDir,
     url: Url,
     network: MemoryNetwork,
     clock: Clock,
@@ -34,7 +34,7 @@ fn address(machine: u8) -> SocketAddr {
 impl Fleet {
     fn new(hosts: &str) -> Self {
         Self {
-            outer: tempfile::tempdir().unwrap(),
+            root: tempfile::tempdir().unwrap(),
             url: format!("quorate://{}@{hosts}", "5e".repeat(32)).parse().unwrap(),
             network: MemoryNetwork::new(1),
             clock: Clock::simulated(Timestamp::from_millis(1_700_000_000_000)),
@@ -64,7 +64,7 @@ impl Fleet {
             disk: disk.clone().map(|it| Arc::new(it) as _),
             witness: None,
         };
-        assemble_in_fleet(&self.outer.path().join(name), &self.url, config, parts).await.unwrap()
+        assemble_in_fleet(&self.root.path().join(name), &self.url, config, parts).await.unwrap()
     }
 
     async fn stop(&self, node: &Node) {
@@ -76,152 +76,158 @@ impl Fleet {
     /// a backup from before both.
     async fn run_and_stop(&mut self) -> PathBuf {
         let (first, last) = (self.start(0).await, self.start(1).await);
-        serve(&[&first, &last]).await;
+        until_serving(&[&first, &last]).await;
         set(&first, "backed-up").await;
-        let (mut pieces, mut bytes) = (first.backup().await.unwrap(), Vec::new());
-        while let Some(piece) = pieces.recv().await {
-            bytes.extend(piece);
+        let (mut chunks, mut bytes) = (first.backup().await.unwrap(), Vec::new());
+        while let Some(chunk) = chunks.recv().await {
+            bytes.extend(chunk);
         }
         set(&first, "early").await;
         self.stop(&first).await;
         set(&last, "late").await;
         self.stop(&last).await;
-        let path = self.outer.path().join("backup");
+        let path = self.root.path().join("backup");
         std::fs::write(&path, bytes).unwrap();
         path
     }
 }
 
-async fn wait(what: &str, holds: impl Fn() -> bool) {
+async fn wait_until(what: &str, condition: impl Fn() -> bool) {
     let poll = async {
-        while !holds() {
+        while !condition() {
             sleep(Duration::from_millis(100)).await;
         }
     };
-    timeout(DEADLINE, poll).await.expect(what);
+    timeout(TEST_TIMEOUT, poll).await.expect(what);
 }
 
-async fn serve(nodes: &[&Node]) {
+async fn until_serving(nodes: &[&Node]) {
     let serves =
         |it: &&Node| it.status().node.state == State::Ready && formation(it) == formation(nodes[0]);
-    wait("one ready cluster", || nodes.iter().all(serves)).await;
+    wait_until("one ready cluster", || nodes.iter().all(serves)).await;
 }
 
-async fn says(node: &Node, text: &str) {
-    wait(text, || node.status().node.reason.is_some_and(|it| it.contains(text))).await;
+async fn until_reason(node: &Node, text: &str) {
+    wait_until(text, || node.status().node.reason.is_some_and(|it| it.contains(text))).await;
 }
 
-async fn keys(node: &Node) -> [bool; 3] {
-    [has(node, "backed-up").await, has(node, "early").await, has(node, "late").await]
+async fn present_keys(node: &Node) -> [bool; 3] {
+    [has_key(node, "backed-up").await, has_key(node, "early").await, has_key(node, "late").await]
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_machine_that_left_first_waits_for_the_one_that_left_last() {
-    let mut fleet = Fleet::new(LIST);
+    let mut fleet = Fleet::new(SEEDS);
     fleet.run_and_stop().await;
     let first = fleet.start(0).await;
-    says(&first, "waiting for machine-1").await;
-    assert!(timeout(DEADLINE, first.ready()).await.is_err());
-    serve(&[&first, &fleet.start(1).await]).await;
-    assert_eq!(keys(&first).await, [true; 3]);
+    until_reason(&first, "waiting for machine-1").await;
+    assert!(timeout(TEST_TIMEOUT, first.ready()).await.is_err());
+    until_serving(&[&first, &fleet.start(1).await]).await;
+    assert_eq!(present_keys(&first).await, [true; 3]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_wait_ends_after_keep_state_even_if_the_process_is_restarted() {
-    let mut fleet = Fleet::new(&format!("{LIST}?keep_state=120s"));
+    let mut fleet = Fleet::new(&format!("{SEEDS}?keep_state=120s"));
     fleet.run_and_stop().await;
-    let impatient = fleet.start(0).await;
-    assert!(timeout(Duration::from_secs(116), impatient.ready()).await.is_err());
-    fleet.stop(&impatient).await;
+    let interrupted = fleet.start(0).await;
+    assert!(timeout(Duration::from_secs(116), interrupted.ready()).await.is_err());
+    fleet.stop(&interrupted).await;
     let first = fleet.start(0).await;
-    serve(&[&first]).await;
-    assert_eq!(keys(&first).await, [true, true, false]);
-    wait("a warning", || first.status().problems.iter().any(|it| it.contains("later writes")))
-        .await;
+    until_serving(&[&first]).await;
+    assert_eq!(present_keys(&first).await, [true, true, false]);
+    wait_until("a warning", || {
+        first.status().problems.iter().any(|it| it.contains("later writes"))
+    })
+    .await;
     first.command(command("DEL early")).await.unwrap();
-    serve(&[&first, &fleet.start(1).await]).await;
-    wait("the late write", || first.status().keys.values().sum::<u64>() >= 2).await;
-    assert_eq!(keys(&first).await, [true, false, true]);
+    until_serving(&[&first, &fleet.start(1).await]).await;
+    wait_until("the late write", || first.status().keys.values().sum::<u64>() >= 2).await;
+    assert_eq!(present_keys(&first).await, [true, false, true]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn recover_ends_a_wait_and_replaces_what_the_missing_machine_has() {
-    let mut fleet = Fleet::new(LIST);
+async fn recover_ends_a_wait_and_supersedes_the_state_of_the_missing_machine() {
+    let mut fleet = Fleet::new(SEEDS);
     fleet.run_and_stop().await;
     fleet.network.isolate(address(1));
     for _ in 0..2 {
         let alone = fleet.start(1).await;
-        serve(&[&alone]).await;
+        until_serving(&[&alone]).await;
         fleet.stop(&alone).await;
     }
     let (first, last) = (fleet.start(0).await, fleet.start(1).await);
-    serve(&[&last]).await;
-    says(&first, "quorate recover").await;
+    until_serving(&[&last]).await;
+    until_reason(&first, "quorate recover").await;
     first.recover().await.unwrap();
     fleet.network.heal();
-    serve(&[&first, &last]).await;
-    assert_eq!(keys(&last).await, [true, true, false]);
+    until_serving(&[&first, &last]).await;
+    assert_eq!(present_keys(&last).await, [true, true, false]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_data_folder_that_recover_has_replaced_takes_no_write() {
-    let mut fleet = Fleet::new(LIST);
+    let mut fleet = Fleet::new(SEEDS);
     fleet.disks = [Some(SimDisk::new()), Some(SimDisk::new())];
     fleet.run_and_stop().await;
     let first = fleet.start(0).await;
-    says(&first, "quorate recover").await;
+    until_reason(&first, "quorate recover").await;
     first.recover().await.unwrap();
     let last = fleet.start(1).await;
     assert!(last.command(command("SET lock mine")).await.is_err());
-    assert!(timeout(DEADLINE, last.stopped()).await.unwrap().contains("move the data folder away"));
+    assert!(
+        timeout(TEST_TIMEOUT, last.stopped()).await.unwrap().contains("move the data folder away")
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_restored_backup_replaces_the_copies_of_a_stopped_fleet_only() {
-    let mut fleet = Fleet::new(LIST);
+    let mut fleet = Fleet::new(SEEDS);
     let backup = fleet.run_and_stop().await;
     fleet.restore = Some(backup.clone());
     let restoring = fleet.start(0).await;
-    serve(&[&restoring]).await;
+    until_serving(&[&restoring]).await;
     fleet.stop(&restoring).await;
     let last = fleet.start(1).await;
-    serve(&[&last]).await;
+    until_serving(&[&last]).await;
     let first = fleet.start(0).await;
-    serve(&[&first, &last]).await;
-    assert_eq!(keys(&last).await, [true, false, false]);
+    until_serving(&[&first, &last]).await;
+    assert_eq!(present_keys(&last).await, [true, false, false]);
     fleet.stop(&first).await;
     fleet.restore = Some(backup);
     let refused = fleet.start(0).await;
-    assert!(timeout(DEADLINE, refused.stopped()).await.unwrap().contains("the fleet is running"));
+    assert!(
+        timeout(TEST_TIMEOUT, refused.stopped()).await.unwrap().contains("the fleet is running")
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_node_waits_for_a_silent_address_of_a_name() {
-    let (mut fleet, began) = (Fleet::new("game.test?bootstrap_wait=30s"), "began empty");
+async fn an_empty_node_waits_for_an_unresponsive_address_from_dns() {
+    let (mut fleet, warning) = (Fleet::new("game.test?bootstrap_wait=30s"), "began empty");
     let node = fleet.start(0).await;
-    says(&node, "bootstrap_wait").await;
-    assert!(timeout(DEADLINE, node.ready()).await.is_err());
-    serve(&[&node]).await;
-    wait(began, || node.status().problems.iter().any(|it| it.contains(began))).await;
-    serve(&[&node, &fleet.start(1).await]).await;
-    wait("it is established", || node.status().problems.is_empty()).await;
+    until_reason(&node, "bootstrap_wait").await;
+    assert!(timeout(TEST_TIMEOUT, node.ready()).await.is_err());
+    until_serving(&[&node]).await;
+    wait_until(warning, || node.status().problems.iter().any(|it| it.contains(warning))).await;
+    until_serving(&[&node, &fleet.start(1).await]).await;
+    wait_until("it is established", || node.status().problems.is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_data_folder_yields_to_the_fleet_also_after_a_restart() {
-    let mut fleet = Fleet::new(LIST);
+    let mut fleet = Fleet::new(SEEDS);
     fleet.disks = [Some(SimDisk::new()), Some(SimDisk::new())];
     fleet.run_and_stop().await;
     fleet.disks[0] = Some(SimDisk::new());
     let empty = fleet.start(0).await;
-    serve(&[&empty]).await;
+    until_serving(&[&empty]).await;
     set(&empty, "apart").await;
     fleet.stop(&empty).await;
     let (first, last) = (fleet.start(0).await, fleet.start(1).await);
-    serve(&[&first, &last]).await;
-    wait("its write", || last.status().keys.values().sum::<u64>() == 4).await;
+    until_serving(&[&first, &last]).await;
+    wait_until("its write", || last.status().keys.values().sum::<u64>() == 4).await;
     fleet.stop(&first).await;
-    let again = fleet.start(0).await;
-    serve(&[&again, &last]).await;
-    assert_eq!(keys(&again).await, [true; 3]);
+    let restarted = fleet.start(0).await;
+    until_serving(&[&restarted, &last]).await;
+    assert_eq!(present_keys(&restarted).await, [true; 3]);
 }

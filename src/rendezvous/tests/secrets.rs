@@ -20,7 +20,7 @@ fn seed(test: u8) -> SocketAddr {
 fn start(folder: &Path, url: Url) -> Process {
     let options = Options::default().folder(folder).url(url);
     let started = options.start("game", Config::default());
-    Process::of(async { timeout(DEADLINE * 2, started).await.unwrap().unwrap() })
+    Process::new(async { timeout(TEST_TIMEOUT * 2, started).await.unwrap().unwrap() })
 }
 
 fn stop(process: Process) {
@@ -29,8 +29,8 @@ fn stop(process: Process) {
 }
 
 #[test]
-fn the_state_follows_a_rotation_process_by_process_and_over_full_stops() {
-    let ((_outer, folder), seed) = (folder(), seed(1));
+fn the_state_survives_a_secret_rotation_by_rolling_or_full_restart() {
+    let ((_temp, folder), seed) = (folder(), seed(1));
     let mut running = start(&folder, url("a", seed));
     running.set("kept");
     for step in ["ab", "ba", "b"] {
@@ -42,7 +42,7 @@ fn the_state_follows_a_rotation_process_by_process_and_over_full_stops() {
     stop(running);
     for step in ["cb", "c"] {
         let next = start(&folder, url(step, seed));
-        next.has(&["kept"]);
+        next.assert_keys(&["kept"]);
         assert!(!next.node.status().problems.concat().contains("secret"));
         next.kill();
     }
@@ -50,7 +50,7 @@ fn the_state_follows_a_rotation_process_by_process_and_over_full_stops() {
 
 #[test]
 fn a_state_of_another_secret_is_reported_and_both_secrets_bring_it_back() {
-    let ((_outer, folder), seed) = (folder(), seed(2));
+    let ((_temp, folder), seed) = (folder(), seed(2));
     let old = start(&folder, url("a", seed));
     old.set("kept");
     old.kill();
@@ -59,7 +59,7 @@ fn a_state_of_another_secret_is_reported_and_both_secrets_bring_it_back() {
     stop(empty);
     for step in ["ba", "b"] {
         let next = start(&folder, url(step, seed));
-        next.has(&["kept"]);
+        next.assert_keys(&["kept"]);
         stop(next);
     }
 }
@@ -68,11 +68,12 @@ fn a_state_of_another_secret_is_reported_and_both_secrets_bring_it_back() {
 async fn a_new_machine_has_one_folder_whichever_step_comes_first() {
     let name = "game".parse().unwrap();
     for steps in [["ab", "a"], ["ab", "ba"], ["ba", "ab"], ["b", "ba"], ["ba", "a"]] {
-        let ((_outer, folder), mut paths) = (folder(), BTreeSet::new());
+        let ((_temp, folder), mut paths) = (folder(), BTreeSet::new());
         for step in steps {
             let secret = url(step, seed(3)).secret;
-            let opened = FleetFolder::open(&folder, &name, &secret, KEEP_STATE).await.unwrap();
-            paths.insert(opened.place.path().to_owned());
+            let opened =
+                FleetFolder::open(&folder, &name, &secret, DEFAULT_KEEP_STATE).await.unwrap();
+            paths.insert(opened.dir.path().to_owned());
         }
         assert_eq!(paths.len(), 1, "{steps:?}");
     }

@@ -6,7 +6,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use proptest::prelude::*;
 
-use super::decode::LARGE;
+use super::decode::LARGE_BULK;
 use super::value::DEPTH_MAX;
 use super::*;
 
@@ -84,7 +84,7 @@ fn requests_are_the_same_at_every_split() {
 }
 
 #[test]
-fn what_is_no_request_gets_the_text_of_redis() {
+fn malformed_requests_get_redis_error_texts() {
     for (input, text) in [
         ("*1\r\nfoo\r\n", "expected '$', got 'f'"),
         ("*1\r\n:4\r\n", "expected '$', got ':'"),
@@ -105,7 +105,7 @@ fn what_is_no_request_gets_the_text_of_redis() {
 }
 
 #[test]
-fn a_limit_names_itself_and_both_numbers() {
+fn limit_errors_name_the_setting_size_and_limit() {
     check_error(
         b"*2\r\n$16777217\r\n",
         "ERR Protocol error: invalid bulk length: argument of 16777217 bytes exceeds limit of 16777216; \
@@ -135,7 +135,7 @@ fn a_line_without_end_is_refused() {
 }
 
 #[test]
-fn who_has_not_authenticated_may_send_little() {
+fn unauthenticated_clients_have_lower_limits() {
     let decode = |input: &str| decode_pieces(Limits::default(), false, input.as_bytes(), &[]).1;
     assert_eq!(decode("*11\r\n"), Some(ProtocolError::UnauthenticatedMultibulkLength));
     assert_eq!(decode("*10\r\n$16384\r\n"), None);
@@ -143,7 +143,7 @@ fn who_has_not_authenticated_may_send_little() {
 }
 
 #[test]
-fn a_browser_is_turned_away_in_silence() {
+fn http_requests_are_rejected_silently() {
     for input in ["POST / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nhost: x\r\n", "*1\r\n$4\r\nPost\r\n"] {
         let (_, error) = decode_all_ways(input.as_bytes());
         assert!(error.is_some_and(|error| error.is_silent()), "{input}");
@@ -172,7 +172,7 @@ fn a_small_argument_does_not_keep_the_read_buffer() {
 
 #[test]
 fn a_large_argument_is_taken_out_of_the_read_buffer_uncopied() {
-    let value = vec![b'v'; LARGE * 4];
+    let value = vec![b'v'; LARGE_BULK * 4];
     let mut decoder = Decoder::new(Limits::default());
     let mut buffer = BytesMut::new();
     buffer.put_slice(format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", value.len()).as_bytes());
@@ -182,10 +182,10 @@ fn a_large_argument_is_taken_out_of_the_read_buffer_uncopied() {
     buffer.reserve(value.len());
     buffer.put_slice(&value[10..]);
     buffer.put_slice(b"\r\n*1\r\n$4\r\nPING\r\n");
-    let place = buffer.as_ptr();
+    let start = buffer.as_ptr();
     let words = decoder.decode(&mut buffer).unwrap().unwrap();
     assert_eq!(words[2], value);
-    assert_eq!(words[2].as_ptr(), place);
+    assert_eq!(words[2].as_ptr(), start);
     assert_eq!(decoder.decode(&mut buffer), Ok(Some(vec![Bytes::from_static(b"PING")])));
 }
 
@@ -202,7 +202,7 @@ fn request_bytes(words: &[Vec<u8>]) -> Vec<u8> {
 fn any_word() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         9 => proptest::collection::vec(any::<u8>(), 0..20),
-        1 => (LARGE - 2..LARGE + 2000).prop_map(|length| vec![b'x'; length]),
+        1 => (LARGE_BULK - 2..LARGE_BULK + 2000).prop_map(|length| vec![b'x'; length]),
     ]
 }
 
@@ -278,7 +278,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_give_the_same_at_any_split(
+    fn decoding_is_independent_of_fragmentation(
         input in "(\\*[0-9-]{1,2}\r\n|\\$[0-4]\r\n|[a-z'\" ]{0,4}|\r|\n|\r\n|\\PC){0,40}",
         cuts in proptest::collection::vec(1usize..9, 0..20),
     ) {
@@ -287,7 +287,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_at_all_are_survived(input in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_never_panic(input in proptest::collection::vec(any::<u8>(), 0..200)) {
         decode_pieces(Limits::default(), false, &input, &[3, 7]);
         let mut buffer = BytesMut::from(&input[..]);
         while let Ok(Some(_)) = decode_value(&mut buffer) {}
@@ -319,7 +319,7 @@ proptest! {
 }
 
 #[test]
-fn resp2_gives_something_else_for_what_it_lacks() {
+fn resp3_types_have_resp2_fallbacks() {
     let write = |version| {
         let mut out = BytesMut::new();
         let mut encoder = Encoder::new(&mut out, version);
@@ -349,7 +349,7 @@ fn integers_are_written_whole() {
 }
 
 #[test]
-fn replies_that_nest_too_deep_or_lie_are_refused() {
+fn deep_oversized_or_malformed_replies_are_refused() {
     let decode = |input: String| decode_value(&mut BytesMut::from(input.as_bytes()));
     assert_eq!(
         decode(format!("{}:1\r\n", "*1\r\n".repeat(DEPTH_MAX + 1))),

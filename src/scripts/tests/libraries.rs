@@ -2,21 +2,21 @@
 
 use proptest::prelude::*;
 
-use super::{Bare, show};
+use super::{Harness, show};
 use crate::command::function::{BYTES_MAX, FUNCTIONS_MAX};
 use crate::keyspace::{Limits, Restore};
 use crate::rdb::{FileReader, file_for_valkey};
 use crate::scripts::read_libraries;
 use crate::scripts::registration::Header;
 
-impl Bare {
+impl Harness {
     fn load(&mut self, name: &str, code: &str) -> String {
         let code = format!("#!lua name={name}\n{code}");
-        show(&self.ask(&[b"function", b"load", b"replace", code.as_bytes()]))
+        show(&self.run(&[b"function", b"load", b"replace", code.as_bytes()]))
     }
 
     fn line(&mut self, line: &str) -> String {
-        show(&self.ask(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()))
+        show(&self.run(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()))
     }
 }
 
@@ -25,11 +25,11 @@ const COUNTER: &str =
 
 #[test]
 fn a_library_that_exceeds_a_limit_changes_nothing() {
-    let mut bare = Bare::new();
-    assert_eq!(bare.load("a", COUNTER), "a");
+    let mut env = Harness::new();
+    assert_eq!(env.load("a", COUNTER), "a");
     let many =
         |count| format!("for i = 1, {count} do redis.register_function('f' .. i, redis.log) end");
-    let wordy = format!(
+    let long_description = format!(
         "redis.register_function{{function_name='d', callback=redis.log, description=('x'):rep({BYTES_MAX})}}"
     );
     for (name, code, expected) in [
@@ -37,37 +37,37 @@ fn a_library_that_exceeds_a_limit_changes_nothing() {
         ("a", "local s = 'x' while true do s = s .. s end".to_owned(), "scripts.memory_max"),
         ("a", many(FUNCTIONS_MAX + 1), "at most 10000 functions"),
         ("b", many(FUNCTIONS_MAX), "at most 10000 functions"),
-        ("a", wordy, "8388608 bytes"),
+        ("a", long_description, "8388608 bytes"),
         ("a", " ".repeat(BYTES_MAX), "8388608 bytes"),
         ("a", format!("{COUNTER} redis.register_function('NEXT', redis.log)"), "already exists"),
     ] {
-        let reply = bare.load(name, &code);
+        let reply = env.load(name, &code);
         assert!(reply.starts_with("-ERR") && reply.contains(expected), "{reply}");
-        assert!(bare.line("fcall next 0").starts_with(':'));
+        assert!(env.line("fcall next 0").starts_with(':'));
     }
 }
 
 #[test]
 fn local_variables_last_until_the_library_is_loaded_again() {
-    let mut bare = Bare::new();
+    let mut env = Harness::new();
     for _ in 0..2 {
-        bare.load("a", COUNTER);
-        assert_eq!([bare.line("fcall next 0"), bare.line("fcall NEXT 0")], [":1", ":2"]);
+        env.load("a", COUNTER);
+        assert_eq!([env.line("fcall next 0"), env.line("fcall NEXT 0")], [":1", ":2"]);
     }
-    assert_eq!(bare.eval("return {KEYS[1], type(redis.register_function)}"), "[k nil]");
+    assert_eq!(env.eval("return {KEYS[1], type(redis.register_function)}"), "[k nil]");
 }
 
 #[test]
 fn libraries_count_in_the_state_and_travel_in_snapshots_and_files() {
-    let mut bare = Bare::new();
-    bare.load("a", COUNTER);
-    bare.line("flushall");
-    assert!(bare.keyspace.usage().used > COUNTER.len() as u64);
-    let snapshot = bare.keyspace.snapshot();
+    let mut env = Harness::new();
+    env.load("a", COUNTER);
+    env.line("flushall");
+    assert!(env.keyspace.usage().used > COUNTER.len() as u64);
+    let snapshot = env.keyspace.snapshot();
     let mut restore = Restore::new(Limits::default());
     snapshot.chunks().for_each(|chunk| restore.feed(&chunk).unwrap());
-    let mut restored = Bare { keyspace: restore.finish().unwrap(), ..Bare::new() };
-    assert_eq!(restored.keyspace.usage(), bare.keyspace.usage());
+    let mut restored = Harness { keyspace: restore.finish().unwrap(), ..Harness::new() };
+    assert_eq!(restored.keyspace.usage(), env.keyspace.usage());
     assert_eq!(restored.line("fcall next 0"), ":1");
     let (file, mut valkey) = (snapshot.redis_file().collect::<Vec<_>>().concat(), Vec::new());
     file_for_valkey(FileReader::new(&file[..]).unwrap(), &mut valkey).unwrap();
@@ -77,8 +77,8 @@ fn libraries_count_in_the_state_and_travel_in_snapshots_and_files() {
         let read: Vec<_> = read_libraries(reader.take_libraries()).map(Result::unwrap).collect();
         assert_eq!(read, snapshot.libraries.iter().cloned().collect::<Vec<_>>());
     }
-    assert_eq!(bare.line("function delete a"), "Ok");
-    assert_eq!(bare.keyspace.usage().used, 0);
+    assert_eq!(env.line("function delete a"), "Ok");
+    assert_eq!(env.keyspace.usage().used, 0);
 }
 
 proptest! {
@@ -100,7 +100,7 @@ proptest! {
     fn any_registration_gives_a_function_or_an_error(
         fields in "((function_name|callback|flags|description|\\[true\\])=('f'|1|nil|redis\\.log|\\{\\}|\\{'no-writes'\\}|\\{\\{\\}\\}),){0,4}",
     ) {
-        let reply = Bare::new().load("a", &format!("redis.register_function{{{fields}}}"));
+        let reply = Harness::new().load("a", &format!("redis.register_function{{{fields}}}"));
         prop_assert!(reply == "a" || reply.starts_with("-ERR Error registering functions: ERR "), "{}", reply);
     }
 }

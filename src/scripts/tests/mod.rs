@@ -26,13 +26,13 @@ impl Watch for Budget {
 }
 
 /// A keyspace with a client.
-pub(super) struct Bare {
+pub(super) struct Harness {
     keyspace: Keyspace,
     engine: Option<Box<dyn Interpreter>>,
     budget: Arc<Budget>,
 }
 
-impl Bare {
+impl Harness {
     pub(super) fn new() -> Self {
         let budget = Arc::new(Budget::default());
         let watch = Arc::clone(&budget) as Arc<dyn Watch>;
@@ -41,7 +41,7 @@ impl Bare {
         Self { keyspace, engine: Some(Box::new(engine)), budget }
     }
 
-    pub(super) fn ask(&mut self, words: &[&[u8]]) -> Reply {
+    pub(super) fn run(&mut self, words: &[&[u8]]) -> Reply {
         let words: Vec<_> = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
         let command = match Command::parse(&words) {
             Ok(command) => command,
@@ -63,7 +63,7 @@ impl Bare {
 
     /// Runs a script and shows its reply.
     pub(super) fn eval(&mut self, script: &str) -> String {
-        show(&self.ask(&[b"eval", script.as_bytes(), b"1", b"k", b"a"]))
+        show(&self.run(&[b"eval", script.as_bytes(), b"1", b"k", b"a"]))
     }
 
     #[track_caller]
@@ -71,8 +71,8 @@ impl Bare {
         for (script, expected) in exchanges {
             let reply = self.eval(script);
             // The name of the script is another one for each.
-            let (told, _) = reply.split_once(" script: ").unwrap_or((&reply, ""));
-            assert_eq!(told, *expected, "{script}");
+            let (message, _) = reply.split_once(" script: ").unwrap_or((&reply, ""));
+            assert_eq!(message, *expected, "{script}");
         }
     }
 }
@@ -91,7 +91,7 @@ fn show(reply: &Reply) -> String {
 
 #[test]
 fn values_become_replies_as_in_redis() {
-    Bare::new().expect(&[
+    Harness::new().expect(&[
         ("return 3.99", ":3"),
         ("return 'a'", "a"),
         ("return {1,2,{3,'a',{ok='fine'}},nil,4}", "[:1 :2 [:3 a +fine]]"),
@@ -111,7 +111,7 @@ fn values_become_replies_as_in_redis() {
 
 #[test]
 fn commands_are_called_and_their_replies_converted() {
-    Bare::new().expect(&[
+    Harness::new().expect(&[
         ("return redis.call('set', KEYS[1], 3)", "Ok"),
         ("return redis.call('incr', KEYS[1]) + 1", ":5"),
         ("return redis.call('get', 'nothing')", "Nil"),
@@ -134,8 +134,8 @@ fn commands_are_called_and_their_replies_converted() {
 
 #[test]
 fn errors_have_the_texts_of_redis() {
-    let mut bare = Bare::new();
-    bare.expect(&[
+    let mut env = Harness::new();
+    env.expect(&[
         ("return redis.call('foo')", "-ERR Unknown Redis command called from script"),
         ("return redis.call('get')", "-ERR Wrong number of args calling Redis command from script"),
         (
@@ -180,51 +180,51 @@ fn errors_have_the_texts_of_redis() {
         ),
     ]);
     let reply =
-        bare.eval("\n\nreturn redis.call('lpush', KEYS[1], 1) + redis.call('incr', KEYS[1])");
+        env.eval("\n\nreturn redis.call('lpush', KEYS[1], 1) + redis.call('incr', KEYS[1])");
     let text = "-WRONGTYPE Operation against a key holding the wrong kind of value script: ";
     assert!(reply.starts_with(text) && reply.ends_with(", on @user_script:3."), "{reply}");
-    assert_eq!(show(&bare.ask(&[b"llen", b"k"])), ":1", "what was written before an error stays");
+    assert_eq!(show(&env.run(&[b"llen", b"k"])), ":1", "what was written before an error stays");
 }
 
 #[test]
-fn only_reading_scripts_cannot_write() {
-    let mut bare = Bare::new();
+fn read_only_scripts_cannot_write() {
+    let mut env = Harness::new();
     let write: &[u8] = b"return redis.call('set', 'a', 1)";
     let refused = "-ERR Write commands are not allowed from read-only scripts. script: ";
     for request in [
         [b"eval_ro", write, b"0"],
         [b"eval", b"#!lua flags=no-writes\nreturn redis.call('set', 'a', 1)", b"0"],
     ] {
-        let reply = show(&bare.ask(&request));
+        let reply = show(&env.run(&request));
         assert!(reply.starts_with(refused), "{reply}");
     }
-    let reply = bare.ask(&[b"eval_ro", b"#!lua\nreturn 1", b"0"]);
+    let reply = env.run(&[b"eval_ro", b"#!lua\nreturn 1", b"0"]);
     assert_eq!(show(&reply), "-ERR Can not execute a script with write flag using *_ro command.");
-    assert_eq!(show(&bare.ask(&[b"eval", b"#!lua\nreturn 1", b"0"])), ":1");
+    assert_eq!(show(&env.run(&[b"eval", b"#!lua\nreturn 1", b"0"])), ":1");
 }
 
 #[test]
-fn scripts_are_kept_by_their_names() {
-    let mut bare = Bare::new();
+fn scripts_are_cached_by_sha1() {
+    let mut env = Harness::new();
     let name = b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
     assert_eq!(
-        show(&bare.ask(&[b"evalsha", name, b"0"])),
+        show(&env.run(&[b"evalsha", name, b"0"])),
         "-NOSCRIPT No matching script. Please use EVAL."
     );
-    assert_eq!(show(&bare.ask(&[b"script", b"load", b"return 1"])).as_bytes(), name);
-    assert_eq!(show(&bare.ask(&[b"evalsha", name, b"0"])), ":1");
-    assert_eq!(show(&bare.ask(&[b"script", b"exists", name, b"x"])), "[:1 :0]");
-    assert_eq!(show(&bare.ask(&[b"script", b"flush"])), "Ok");
-    assert_eq!(show(&bare.ask(&[b"script", b"exists", name])), "[:0]");
-    assert_eq!(bare.eval("return 2"), ":2");
+    assert_eq!(show(&env.run(&[b"script", b"load", b"return 1"])).as_bytes(), name);
+    assert_eq!(show(&env.run(&[b"evalsha", name, b"0"])), ":1");
+    assert_eq!(show(&env.run(&[b"script", b"exists", name, b"x"])), "[:1 :0]");
+    assert_eq!(show(&env.run(&[b"script", b"flush"])), "Ok");
+    assert_eq!(show(&env.run(&[b"script", b"exists", name])), "[:0]");
+    assert_eq!(env.eval("return 2"), ":2");
     let name = crate::command::script::ScriptName::of(b"return 2").to_string();
-    assert_eq!(show(&bare.ask(&[b"evalsha", name.as_bytes(), b"0"])), ":2");
+    assert_eq!(show(&env.run(&[b"evalsha", name.as_bytes(), b"0"])), ":2");
 }
 
 #[test]
-fn a_script_leaves_nothing_to_the_next() {
-    let mut bare = Bare::new();
-    bare.expect(&[
+fn scripts_share_no_state() {
+    let mut env = Harness::new();
+    env.expect(&[
         ("setfenv(1, {}) x = 1", "Nil"),
         ("setfenv(1, {}) x = 1", "Nil"),
         ("return tostring(getmetatable(''))", "false"),
@@ -242,7 +242,7 @@ fn a_script_leaves_nothing_to_the_next() {
 
 #[test]
 fn a_script_that_exceeds_a_limit_has_no_effect() {
-    let mut bare = Bare::new();
+    let mut env = Harness::new();
     let memory = "-ERR the script needs more than the 67108864 bytes of memory that scripts may use (scripts.memory_max); it had no effect";
     for (script, expected) in [
         ("while true do end", "-ERR too late"),
@@ -262,19 +262,19 @@ fn a_script_that_exceeds_a_limit_has_no_effect() {
         ("return string.rep('x', 1024 * 1024 * 1024)", memory),
     ] {
         let script = format!("redis.call('set', 'written', 1) {script}");
-        assert_eq!(bare.eval(&script), expected, "{script}");
-        assert_eq!(bare.eval("return redis.call('exists', 'written')"), ":0", "{script}");
+        assert_eq!(env.eval(&script), expected, "{script}");
+        assert_eq!(env.eval("return redis.call('exists', 'written')"), ":0", "{script}");
     }
-    let much = "for i = 1, 1000 do redis.call('set', 'k' .. i, string.rep('x', 10000)) end";
-    assert!(bare.eval(much).contains("exceeds the 1048576 bytes that are left"));
-    assert_eq!(show(&bare.ask(&[b"dbsize"])), ":0");
+    let oversized = "for i = 1, 1000 do redis.call('set', 'k' .. i, string.rep('x', 10000)) end";
+    assert!(env.eval(oversized).contains("exceeds the 1048576 bytes that are left"));
+    assert_eq!(show(&env.run(&[b"dbsize"])), ":0");
 }
 
 /// Counts how often it is asked.
 #[derive(Debug, Default)]
-struct Looks(std::sync::atomic::AtomicU64);
+struct CheckCounter(std::sync::atomic::AtomicU64);
 
-impl Watch for Looks {
+impl Watch for CheckCounter {
     fn look(&self, _: u64) -> Option<Stopped> {
         self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         None
@@ -283,7 +283,7 @@ impl Watch for Looks {
 
 #[test]
 fn the_limit_is_checked_between_calls_that_may_take_long_and_within_a_sort() {
-    for (script, least) in [
+    for (script, min_checks) in [
         ("local t = {} for i = 1, 100 do t[i] = i * 37 % 101 end table.sort(t)", 400),
         ("for i = 1, 50 do table.concat({}) end", 50),
         ("for i = 1, 50 do string.upper('') end", 50),
@@ -291,38 +291,38 @@ fn the_limit_is_checked_between_calls_that_may_take_long_and_within_a_sort() {
         ("for i = 1, 50 do redis.call('keys', '*') end", 50),
         ("coroutine.wrap(function() for i = 1, 50 do collectgarbage() end end)()", 50),
     ] {
-        let (looks, mut bare) = (Arc::new(Looks::default()), Bare::new());
-        let limits = Limits::new(&Config::default(), Arc::clone(&looks) as Arc<dyn Watch>);
-        bare.engine = Some(Box::new(Engine::new(limits)));
-        assert_eq!(bare.eval(script), "Nil");
-        let looks = looks.0.load(std::sync::atomic::Ordering::Relaxed);
-        assert!(looks >= least, "{looks} looks in {script}");
+        let (checks, mut env) = (Arc::new(CheckCounter::default()), Harness::new());
+        let limits = Limits::new(&Config::default(), Arc::clone(&checks) as Arc<dyn Watch>);
+        env.engine = Some(Box::new(Engine::new(limits)));
+        assert_eq!(env.eval(script), "Nil");
+        let checks = checks.0.load(std::sync::atomic::Ordering::Relaxed);
+        assert!(checks >= min_checks, "{checks} looks in {script}");
     }
 }
 
 #[test]
-fn the_first_random_number_of_a_script_is_not_that_of_the_one_before() {
-    let mut bare = Bare::new();
+fn each_script_gets_a_new_random_seed() {
+    let mut env = Harness::new();
     let drawn: std::collections::BTreeSet<_> =
-        (0..100).map(|_| bare.eval("return math.random(1000)")).collect();
+        (0..100).map(|_| env.eval("return math.random(1000)")).collect();
     assert!(drawn.len() > 80, "{drawn:?}");
 }
 
 #[test]
-fn generated_scripts_evict_neither_one_in_use_nor_a_loaded_one() {
+fn script_cache_keeps_recently_used_and_loaded_scripts() {
     let name = |body: &[u8]| crate::command::script::ScriptName::of(body).to_string();
     let (used, idle) = (name(b"return 1"), name(b"return 2"));
     // Below level 3, a loaded script is like any other.
     for (make, idle_is_kept) in [(Keyspace::new as fn(_) -> _, 1), (Keyspace::at_start_of_log, 0)] {
-        let mut bare = Bare::new();
-        bare.keyspace = make(keyspace::Limits::default());
-        bare.eval("return 1");
-        bare.ask(&[b"script", b"load", b"return 2"]);
+        let mut env = Harness::new();
+        env.keyspace = make(keyspace::Limits::default());
+        env.eval("return 1");
+        env.run(&[b"script", b"load", b"return 2"]);
         for number in 0..70 {
-            bare.eval(&format!("return {number} --{}", "x".repeat(512 * 1024)));
-            assert_eq!(show(&bare.ask(&[b"evalsha", used.as_bytes(), b"0"])), ":1", "{number}");
+            env.eval(&format!("return {number} --{}", "x".repeat(512 * 1024)));
+            assert_eq!(show(&env.run(&[b"evalsha", used.as_bytes(), b"0"])), ":1", "{number}");
         }
-        let exists = bare.ask(&[b"script", b"exists", idle.as_bytes()]);
+        let exists = env.run(&[b"script", b"exists", idle.as_bytes()]);
         assert_eq!(exists, Reply::Array(vec![Reply::Integer(idle_is_kept)]));
     }
 }
@@ -330,18 +330,18 @@ fn generated_scripts_evict_neither_one_in_use_nor_a_loaded_one() {
 #[test]
 fn messages_belong_to_the_entry_from_level_3_on_and_to_the_reply_below() {
     let script = "return redis.call('publish', 'c', 'p')";
-    let mut bare = Bare::new();
-    let before = bare.keyspace.message_count();
-    assert_eq!(bare.eval(script), ":0");
-    assert_eq!(bare.keyspace.take_published().len(), 1);
+    let mut env = Harness::new();
+    let before = env.keyspace.message_count();
+    assert_eq!(env.eval(script), ":0");
+    assert_eq!(env.keyspace.take_published().len(), 1);
     let mut restore = keyspace::Restore::new(keyspace::Limits::default());
-    bare.keyspace.snapshot().chunks().for_each(|chunk| restore.feed(&chunk).unwrap());
+    env.keyspace.snapshot().chunks().for_each(|chunk| restore.feed(&chunk).unwrap());
     let after = restore.finish().unwrap().message_count();
     assert_eq!((after.since(before), before.since(after)), (Some(1), None));
 
-    bare.keyspace = Keyspace::at_start_of_log(keyspace::Limits::default());
-    assert!(bare.eval(script).starts_with("Published("));
-    assert_eq!(bare.keyspace.message_count(), before);
+    env.keyspace = Keyspace::at_start_of_log(keyspace::Limits::default());
+    assert!(env.eval(script).starts_with("Published("));
+    assert_eq!(env.keyspace.message_count(), before);
     let endless = "while true do redis.call('publish', 'c', string.rep('x', 10000)) end";
-    assert!(bare.eval(endless).contains("exceeds the 1048576 bytes that are left"));
+    assert!(env.eval(endless).contains("exceeds the 1048576 bytes that are left"));
 }

@@ -7,19 +7,19 @@ use super::super::Survival;
 use super::*;
 
 /// Holds that a disk opens with all that was acknowledged, and takes more.
-fn hold(disk: &SimDisk, acknowledged: usize, told: &str) {
-    let (mut wal, recovered) = open(disk).unwrap_or_else(|error| panic!("{told}: {error}"));
-    let found = Model::of(&recovered);
-    let fits = [Some(&STATES[acknowledged]), STATES.get(acknowledged + 1)].contains(&Some(&found));
-    assert!(fits, "{told}: {acknowledged} batches acknowledged, found {found:?}");
+fn assert_recovers(disk: &SimDisk, acknowledged: usize, context: &str) {
+    let (mut wal, recovered) = open(disk).unwrap_or_else(|error| panic!("{context}: {error}"));
+    let actual = Model::from_recovered(&recovered);
+    let fits = [Some(&STATES[acknowledged]), STATES.get(acknowledged + 1)].contains(&Some(&actual));
+    assert!(fits, "{context}: {acknowledged} batches acknowledged, found {actual:?}");
     let next = recovered.entries.last().map(|(index, _)| *index);
     let next = next.max(recovered.purged.map(|(index, _)| index)).map_or(0, |last| last + 1);
     let more = vec![entry(next, 600)];
     wal.write(std::iter::once(&more)).unwrap();
     drop(wal);
-    let (_, recovered) = open(disk).unwrap_or_else(|error| panic!("{told}, again: {error}"));
-    assert_eq!(recovered.entries.last().map(|(index, _)| *index), Some(next), "{told}");
-    assert_eq!(recovered.torn, None, "{told}");
+    let (_, recovered) = open(disk).unwrap_or_else(|error| panic!("{context}, again: {error}"));
+    assert_eq!(recovered.entries.last().map(|(index, _)| *index), Some(next), "{context}");
+    assert_eq!(recovered.torn, None, "{context}");
 }
 
 /// How the rest of the un-synced bytes may survive.
@@ -28,52 +28,61 @@ fn survivals(call: u64, unsynced: u64) -> Vec<Survival> {
     let sectors = (1..=unsynced / 512).map(|sector| sector * 512);
     let bytes = [1, 8, 20, 24, 300, 499, 507, 508, 510, 511, 513, 1_023, 1_500];
     let prefixes = sectors.chain(bytes).filter(|bytes| *bytes < unsynced).map(Survival::Prefix);
-    let drawn =
+    let random =
         (0..if unsynced > 512 { 8 } else { 2 }).map(|seed| Survival::Sectors(call * 100 + seed));
-    prefixes.chain(drawn).chain([Survival::Nothing, Survival::Everything]).collect()
+    prefixes.chain(random).chain([Survival::Nothing, Survival::Everything]).collect()
 }
 
-fn calls() -> u64 {
+fn workload_calls() -> u64 {
     let disk = SimDisk::new();
     run(&disk);
     disk.calls()
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_wherever_the_power_goes() {
-    for call in 0..=calls() {
+fn acknowledged_writes_survive_a_power_cut_at_any_call() {
+    for call in 0..=workload_calls() {
         let disk = SimDisk::new();
         disk.fail_after(call);
         let acknowledged = run(&disk);
         for survival in survivals(call, disk.unsynced()) {
             let disk = disk.fork().power_cut(survival);
-            hold(&disk, acknowledged, &format!("power cut at call {call}, {survival:?}"));
+            assert_recovers(
+                &disk,
+                acknowledged,
+                &format!("power cut at call {call}, {survival:?}"),
+            );
         }
     }
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_when_the_power_goes_while_the_log_is_opened_again() {
-    for call in (0..=calls()).step_by(3) {
+fn acknowledged_writes_survive_a_power_cut_during_recovery() {
+    for call in (0..=workload_calls()).step_by(3) {
         let disk = SimDisk::new();
         disk.fail_after(call);
         let acknowledged = run(&disk);
         let disk = disk.power_cut(Survival::Sectors(call));
-        for again in 0..8 {
+        for retry_call in 0..8 {
             let disk = disk.fork().power_cut(Survival::Nothing);
-            disk.fail_after(again);
+            disk.fail_after(retry_call);
             let _refused = open(&disk);
-            for survival in [Survival::Nothing, Survival::Everything, Survival::Sectors(again)] {
+            for survival in [Survival::Nothing, Survival::Everything, Survival::Sectors(retry_call)]
+            {
                 let disk = disk.fork().power_cut(survival);
-                hold(&disk, acknowledged, &format!("call {call}, then {again}, {survival:?}"));
+                assert_recovers(
+                    &disk,
+                    acknowledged,
+                    &format!("call {call}, then {retry_call}, {survival:?}"),
+                );
             }
         }
     }
 }
 
 #[test]
-fn a_failed_write_or_sync_is_the_last_one() {
-    for call in 0..calls() {
+fn nothing_is_written_after_a_failure() {
+    for call in 0..workload_calls() {
         let disk = SimDisk::new();
         disk.fail_after(call);
         let Ok((mut wal, _)) = open(&disk) else { continue };
@@ -98,7 +107,7 @@ fn a_failed_write_or_sync_is_the_last_one() {
 }
 
 #[test]
-fn a_sync_that_fails_is_told_to_all_and_a_full_disk_names_its_file() {
+fn sync_failure_is_sticky_and_a_full_disk_names_its_file() {
     let disk = SimDisk::new();
     let (mut wal, _) = open(&disk).unwrap();
     disk.fail_syncs(true);
@@ -111,8 +120,8 @@ fn a_sync_that_fails_is_told_to_all_and_a_full_disk_names_its_file() {
         let disk = SimDisk::new();
         disk.set_capacity(capacity);
         let acknowledged = run(&disk);
-        let (disk, told) = (disk.fork(), format!("{capacity} bytes"));
-        hold(&disk.power_cut(Survival::Nothing), acknowledged, &told);
+        let (disk, context) = (disk.fork(), format!("{capacity} bytes"));
+        assert_recovers(&disk.power_cut(Survival::Nothing), acknowledged, &context);
         if acknowledged < workload().len() {
             let full = SimDisk::new();
             full.set_capacity(capacity);

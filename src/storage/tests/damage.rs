@@ -7,12 +7,13 @@ use super::*;
 
 /// Batches without purges, so that several segments stay.
 fn batches() -> Vec<Vec<Write<Bytes>>> {
-    let keeps = |batch: &Vec<Write<Bytes>>| !batch.iter().any(|w| matches!(w, Write::Purge { .. }));
-    workload().into_iter().filter(keeps).take(10).collect()
+    let no_purge =
+        |batch: &Vec<Write<Bytes>>| !batch.iter().any(|w| matches!(w, Write::Purge { .. }));
+    workload().into_iter().filter(no_purge).take(10).collect()
 }
 
 /// A log of several segments, all of it synced.
-fn whole() -> SimDisk {
+fn intact_disk() -> SimDisk {
     let disk = SimDisk::new();
     let (mut wal, _) = open(&disk).unwrap();
     for batch in batches() {
@@ -21,17 +22,17 @@ fn whole() -> SimDisk {
     disk
 }
 
-fn logs(disk: &SimDisk) -> Vec<String> {
+fn segment_names(disk: &SimDisk) -> Vec<String> {
     disk.list().unwrap().into_iter().filter(|name| name.starts_with("log-")).collect()
 }
 
 #[test]
-fn a_flipped_bit_is_found_and_named_or_changes_nothing() {
-    let disk = whole();
-    let expected = Model::of(&open(&disk.fork()).unwrap().1);
-    assert!(logs(&disk).len() > 2);
-    let mut found = 0;
-    for name in logs(&disk) {
+fn flipped_bit_is_reported_or_harmless() {
+    let disk = intact_disk();
+    let expected = Model::from_recovered(&open(&disk.fork()).unwrap().1);
+    assert!(segment_names(&disk).len() > 2);
+    let mut detected = 0;
+    for name in segment_names(&disk) {
         let contents = disk.contents(&name).unwrap();
         for offset in (0..contents.len() as u64)
             .filter(|offset| offset % 61 == 0 || offset % 2_560 >= 2_048 + 496)
@@ -40,13 +41,13 @@ fn a_flipped_bit_is_found_and_named_or_changes_nothing() {
             let damaged = disk.fork();
             assert!(damaged.flip_bit(&name, offset, bit));
             match open(&damaged) {
-                Err(Error::Damaged { place, offset: told, .. }) => {
+                Err(Error::Damaged { place, offset: reported, .. }) => {
                     assert_eq!(place, format!("simulated/{name}"));
                     assert!(
-                        offset / 512 == told / 512 || told == 0,
-                        "{name} at {offset}: told {told}"
+                        offset / 512 == reported / 512 || reported == 0,
+                        "{name} at {offset}: told {reported}"
                     );
-                    found += 1;
+                    detected += 1;
                 }
                 Err(Error::Version { found: version, .. }) => {
                     assert!(version != 1 && (8..12).contains(&offset));
@@ -54,20 +55,20 @@ fn a_flipped_bit_is_found_and_named_or_changes_nothing() {
                 Err(error) => panic!("{name} at {offset}: {error}"),
                 // In space that no frame has taken.
                 Ok((_, recovered)) => {
-                    assert_eq!(Model::of(&recovered), expected, "{name} at {offset}")
+                    assert_eq!(Model::from_recovered(&recovered), expected, "{name} at {offset}")
                 }
             }
         }
     }
-    assert!(found > 300, "{found}");
+    assert!(detected > 300, "{detected}");
 }
 
 #[test]
-fn a_lost_sector_is_damage_when_anything_was_written_behind_it() {
-    let disk = whole();
+fn lost_sector_is_damage_unless_in_the_last_frame() {
+    let disk = intact_disk();
     let mut without_last = Model::new();
-    batches().iter().rev().skip(1).rev().for_each(|batch| without_last.take(batch));
-    let names = logs(&disk);
+    batches().iter().rev().skip(1).rev().for_each(|batch| without_last.apply(batch));
+    let names = segment_names(&disk);
     for name in &names {
         let contents = disk.contents(name).unwrap();
         let written: Vec<_> = (0..contents.len() / 512)
@@ -85,7 +86,11 @@ fn a_lost_sector_is_damage_when_anything_was_written_behind_it() {
                 // Of the last frame it cannot be told from a tear: then that frame alone is missing.
                 Ok((_, recovered)) => {
                     assert_eq!(Some(name), names.last(), "sector {sector} of {name}");
-                    assert_eq!(Model::of(&recovered), without_last, "sector {sector} of {name}");
+                    assert_eq!(
+                        Model::from_recovered(&recovered),
+                        without_last,
+                        "sector {sector} of {name}"
+                    );
                 }
             }
         }
@@ -93,9 +98,9 @@ fn a_lost_sector_is_damage_when_anything_was_written_behind_it() {
 }
 
 #[test]
-fn a_file_that_is_cut_or_gone_is_named() {
-    let disk = whole();
-    let names = logs(&disk);
+fn truncated_or_missing_segment_is_named_in_the_error() {
+    let disk = intact_disk();
+    let names = segment_names(&disk);
     let (last, others) = names.split_last().unwrap();
     for name in others {
         for len in (0..disk.contents(name).unwrap().len() as u64).step_by(512).take(5) {
@@ -117,8 +122,8 @@ fn a_file_that_is_cut_or_gone_is_named() {
 
 #[test]
 fn another_version_is_refused_with_both_numbers() {
-    let disk = whole();
-    let first = logs(&disk).remove(0);
+    let disk = intact_disk();
+    let first = segment_names(&disk).remove(0);
     assert!(disk.flip_bit(&first, 8, 1));
     let error = open(&disk).unwrap_err().to_string();
     let expected = format!("simulated/{first}: format version 3, this program reads version 1");

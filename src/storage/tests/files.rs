@@ -29,7 +29,7 @@ fn expected(number: u64) -> Vec<Bytes> {
 }
 
 #[test]
-fn the_newest_snapshot_is_read_back_and_older_ones_go() {
+fn newest_snapshot_is_read_back_and_older_ones_are_removed() {
     let disk = SimDisk::new();
     assert!(SnapshotFile::newest(&disk).unwrap().is_none());
     let old = store(&disk, 1).unwrap();

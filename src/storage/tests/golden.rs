@@ -13,8 +13,8 @@ fn hex(bytes: &[u8]) -> String {
     let mut text = String::new();
     let mut before: Option<&[u8]> = None;
     for (index, line) in bytes.chunks(16).enumerate() {
-        let is_rest = before == Some(line) && line.iter().all(|byte| *byte == 0);
-        if !is_rest {
+        let is_repeat = before == Some(line) && line.iter().all(|byte| *byte == 0);
+        if !is_repeat {
             let digits: String = line.iter().map(|byte| format!("{byte:02x}")).collect();
             text.push_str(&format!("{:04x} {digits}\n", index * 16));
         }
@@ -35,8 +35,8 @@ fn a_log_has_the_golden_bytes() {
         Write::Purge { index: 6, id: text("six") },
     ];
     wal.write(std::iter::once(&one_of_each)).unwrap();
-    let found = hex(&disk.contents("log-0000000000000001").unwrap());
-    assert_eq!(found, LOG, "{found}");
+    let actual = hex(&disk.contents("log-0000000000000001").unwrap());
+    assert_eq!(actual, LOG, "{actual}");
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_snapshot_has_the_golden_bytes() {
     writer.put(b"first").unwrap();
     writer.put(b"").unwrap();
     writer.finish(2).unwrap();
-    let found = hex(&disk.contents("snapshot-0000000000000002").unwrap());
-    assert_eq!(found, SNAPSHOT, "{found}");
+    let actual = hex(&disk.contents("snapshot-0000000000000002").unwrap());
+    assert_eq!(actual, SNAPSHOT, "{actual}");
     assert_eq!(SnapshotFile::newest(&disk).unwrap().unwrap().contents().count(), 3);
 }

@@ -50,7 +50,7 @@ impl Model {
         Self { slots: BTreeMap::from([(9, text("id"))]), ..Self::default() }
     }
 
-    fn take(&mut self, batch: &[Write<Bytes>]) {
+    fn apply(&mut self, batch: &[Write<Bytes>]) {
         for write in batch {
             match write {
                 Write::Entry { index, entry } => {
@@ -68,7 +68,7 @@ impl Model {
         }
     }
 
-    fn of(recovered: &Recovered) -> Self {
+    fn from_recovered(recovered: &Recovered) -> Self {
         Self {
             entries: recovered.entries.iter().cloned().collect(),
             slots: recovered.slots.clone(),
@@ -108,7 +108,7 @@ static STATES: LazyLock<Vec<Model>> = LazyLock::new(|| {
     let mut states = vec![Model::new()];
     for batch in workload() {
         let mut next = states[states.len() - 1].clone();
-        next.take(&batch);
+        next.apply(&batch);
         states.push(next);
     }
     states
@@ -124,12 +124,12 @@ fn run(disk: &SimDisk) -> usize {
 }
 
 #[test]
-fn a_log_holds_what_was_written_and_goes_on() {
+fn reopened_log_keeps_its_data_and_accepts_more() {
     let disk = SimDisk::new();
     assert_eq!(run(&disk), workload().len());
     let disk = disk.power_cut(super::Survival::Nothing);
     let (mut wal, recovered) = open(&disk).unwrap();
-    assert_eq!(Some(&Model::of(&recovered)), STATES.last());
+    assert_eq!(Some(&Model::from_recovered(&recovered)), STATES.last());
     assert_eq!(recovered.torn, None);
     wal.write(std::iter::once(&vec![entry(23, 5)])).unwrap();
     drop(wal);
@@ -140,29 +140,29 @@ fn a_log_holds_what_was_written_and_goes_on() {
 }
 
 #[tokio::test]
-async fn one_sync_serves_all_who_wait_and_each_is_told_in_turn() {
+async fn group_commit_acknowledges_batches_in_order() {
     let folder = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(folder.path()).unwrap());
     assert!(RealDisk::open(folder.path()).unwrap_err().is_in_use());
     let (log, _) = LogWriter::open(disk, Layout::default(), encode, BTreeMap::new()).unwrap();
-    let told = Arc::new(Mutex::new(Vec::new()));
-    let (all, done) = tokio::sync::oneshot::channel();
-    let mut all = Some(all);
+    let acked = Arc::new(Mutex::new(Vec::new()));
+    let (done_sender, done) = tokio::sync::oneshot::channel();
+    let mut done_sender = Some(done_sender);
     for index in 0..1_000_u64 {
-        let told = Arc::clone(&told);
-        let last = (index == 999).then(|| all.take().unwrap());
-        let tell = move |written: Result<(), Error>| {
+        let acked = Arc::clone(&acked);
+        let last = (index == 999).then(|| done_sender.take().unwrap());
+        let on_done = move |written: Result<(), Error>| {
             written.unwrap();
-            told.lock().push(index);
+            acked.lock().push(index);
             last.map(|last| last.send(()));
         };
-        log.submit(vec![entry(index, 100)], Box::new(tell)).await;
+        log.submit(vec![entry(index, 100)], Box::new(on_done)).await;
     }
     done.await.unwrap();
-    assert_eq!(*told.lock(), (0..1_000).collect::<Vec<_>>());
+    assert_eq!(*acked.lock(), (0..1_000).collect::<Vec<_>>());
     drop(log);
     // The thread lets the folder go when it ends.
-    let again = loop {
+    let reopened = loop {
         match RealDisk::open(folder.path()) {
             Ok(disk) => break disk,
             Err(_) => tokio::task::yield_now().await,
@@ -170,7 +170,7 @@ async fn one_sync_serves_all_who_wait_and_each_is_told_in_turn() {
     };
     let fresh = BTreeMap::new();
     let (_, recovered) =
-        LogWriter::<Bytes>::open(Arc::new(again), Layout::default(), encode, fresh).unwrap();
+        LogWriter::<Bytes>::open(Arc::new(reopened), Layout::default(), encode, fresh).unwrap();
     assert_eq!(recovered.entries.len(), 1_000);
     assert_eq!(recovered.torn, None);
 }

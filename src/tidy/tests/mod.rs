@@ -75,13 +75,16 @@ fn each_rule_finds_its_planted_violation() {
         ("src/node/a.rs", "//! h\n", "name the folder `src/node`"),
         ("ARCHITECTURE.md", "`src/keyspace` `src/attic`", "`src/attic` is gone"),
     ] {
-        let found = plant(path, text);
-        assert!(found.contains(expected), "{path} with\n{text}\nfound {found}, not '{expected}'");
+        let findings = plant(path, text);
+        assert!(
+            findings.contains(expected),
+            "{path} with\n{text}\nfound {findings}, not '{expected}'"
+        );
     }
 }
 
 #[test]
-fn what_is_allowed_is_left_alone() {
+fn valid_code_has_no_findings() {
     let text = "//! h\nuse crate::{command::Command, ids::NodeId};\nuse tokio::time::Instant;\n\
         // crate::node\nconst A: &str = \"\\\"quinn::X { todo!() \";\nconst B: &str = r#\"crate::\"node\"#;\n\
         fn f<'a>(c: char) -> bool { c == '\"' || c == '\\'' || a.ring::<u8>() }\n\
@@ -98,8 +101,11 @@ fn jargon_is_found_in_what_users_read_but_not_in_released_names() {
         ("src/adapters/http/metrics.rs", "//! h\nconst A: &str = \"A lane's bytes\";", "'lane' is"),
         ("src/adapters/http/page/a.js", "// h\nshow(`${count} lanes`);", "'lanes' is jargon"),
     ] {
-        let found = plant(path, text);
-        assert!(found.contains(expected), "{path} with\n{text}\nfound {found}, not '{expected}'");
+        let findings = plant(path, text);
+        assert!(
+            findings.contains(expected),
+            "{path} with\n{text}\nfound {findings}, not '{expected}'"
+        );
     }
     let released = "`lanes`, quorate_lane_up, status.lanes, Math.floor(x), planes, indoors";
     assert_eq!(plant("docs/a.md", released), "");

@@ -7,10 +7,10 @@ use std::path::Path;
 use super::*;
 
 /// An end that is far, in seconds since 1970.
-pub(crate) const ENDS: u64 = 4_102_444_800;
+pub(crate) const EXPIRY: u64 = 4_102_444_800;
 
 /// Writes an authority and a certificate of it for each name; gives where they are, by name.
-pub(crate) fn write(folder: &Path, names: &[&str], ends: u64) -> Vec<Credentials> {
+pub(crate) fn write(folder: &Path, names: &[&str], expiry: u64) -> Vec<Credentials> {
     let authority_key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::default();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -21,7 +21,7 @@ pub(crate) fn write(folder: &Path, names: &[&str], ends: u64) -> Vec<Credentials
     let issue = |name: &&str| {
         let pair = rcgen::KeyPair::generate().unwrap();
         let mut params = rcgen::CertificateParams::new(vec![(*name).to_owned()]).unwrap();
-        params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(ends);
+        params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(expiry);
         params.extended_key_usages = vec![
             rcgen::ExtendedKeyUsagePurpose::ServerAuth,
             rcgen::ExtendedKeyUsagePurpose::ClientAuth,
@@ -39,8 +39,8 @@ pub(crate) fn write(folder: &Path, names: &[&str], ends: u64) -> Vec<Credentials
 const NAME: &str = "game.quorate.internal";
 
 async fn start(network: &MemoryNetwork, number: u8, credentials: &Credentials) -> Transport {
-    let plan = Plan { credentials: Some(credentials.clone()), ..Plan::default() };
-    let (transport, incoming) = plan.start(network, number).await;
+    let spec = NodeSpec { credentials: Some(credentials.clone()), ..NodeSpec::default() };
+    let (transport, incoming) = spec.start(network, number).await;
     echo(incoming);
     transport
 }
@@ -50,9 +50,9 @@ fn expires(transport: &Transport) -> Option<u64> {
 }
 
 /// Waits until a node's certificate ends at that second.
-async fn until_expiry(transport: &Transport, ends: u64) {
+async fn wait_for_reload(transport: &Transport, expiry: u64) {
     let renewed = async {
-        while expires(transport) != Some(ends) {
+        while expires(transport) != Some(expiry) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
@@ -62,54 +62,54 @@ async fn until_expiry(transport: &Transport, ends: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changed_certificate_files_count_for_new_links_and_links_that_are_up_stay() {
+async fn reloaded_certificates_apply_only_to_new_links() {
     let (folder, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new(1));
-    let before = write(folder.path(), &[NAME], ENDS).remove(0);
+    let before = write(folder.path(), &[NAME], EXPIRY).remove(0);
     let (one, two) = (start(&network, 1, &before).await, start(&network, 2, &before).await);
-    assert_eq!(expires(&one), Some(ENDS));
-    soon(ping(&one, &TWO)).await.unwrap();
+    assert_eq!(expires(&one), Some(EXPIRY));
+    within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
     let sent = one.links()[0].sent_bytes;
 
-    let after = write(folder.path(), &[NAME], ENDS + 1).remove(0);
-    until_expiry(&one, ENDS + 1).await;
-    until_expiry(&two, ENDS + 1).await;
-    soon(ping(&one, &TWO)).await.unwrap();
+    let after = write(folder.path(), &[NAME], EXPIRY + 1).remove(0);
+    wait_for_reload(&one, EXPIRY + 1).await;
+    wait_for_reload(&two, EXPIRY + 1).await;
+    within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
     assert!(one.links()[0].sent_bytes > sent, "the link is another one");
     // This one knows the new authority alone, and is dialled as well as it dials.
     let three = start(&network, 3, &after).await;
-    soon(ping(&three, &TWO)).await.unwrap();
-    soon(ping(&two, &peer(3))).await.unwrap();
+    within_timeout(ping(&three, &PEER_TWO)).await.unwrap();
+    within_timeout(ping(&two, &peer(3))).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn certificate_files_that_cannot_be_used_leave_the_one_before_in_its_place() {
+async fn unusable_files_keep_previous_certificate() {
     let (folder, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new(1));
     let [other, third] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let files = write(folder.path(), &[NAME], ENDS).remove(0);
-    let good = write(other.path(), &[NAME], ENDS).remove(0);
+    let files = write(folder.path(), &[NAME], EXPIRY).remove(0);
+    let good = write(other.path(), &[NAME], EXPIRY).remove(0);
     copy(&good, &files);
     let (one, two) = (start(&network, 1, &good).await, start(&network, 2, &files).await);
     let Credentials::Pem { certificate, .. } = &files else { unreachable!() };
-    let breaks: [(&str, &dyn Fn()); 4] = [
+    let cases: [(&str, &dyn Fn()); 4] = [
         ("no certificate", &|| std::fs::write(certificate, "junk").unwrap()),
         ("No such file", &|| std::fs::remove_file(certificate).unwrap()),
         ("expired", &|| drop(write(folder.path(), &[NAME], 1_000_000_000))),
         ("www.example.com", &|| {
-            let foreign = write(third.path(), &["www.example.com"], ENDS).remove(0);
+            let foreign = write(third.path(), &["www.example.com"], EXPIRY).remove(0);
             copy(&foreign, &files);
         }),
     ];
-    for (number, (what, break_files)) in (3..).zip(breaks) {
+    for (number, (expected, break_files)) in (3..).zip(cases) {
         break_files();
         let error = two.reload_certificates().unwrap_err().to_string();
-        assert!(error.contains(what) && error.contains("game.quorate"), "{error}");
+        assert!(error.contains(expected) && error.contains("game.quorate"), "{error}");
         // Longer than the files are looked at of themselves.
         tokio::time::sleep(Duration::from_secs(30)).await;
-        assert_eq!(expires(&two), Some(ENDS), "{what}");
+        assert_eq!(expires(&two), Some(EXPIRY), "{expected}");
         let newcomer = start(&network, number, &good).await;
-        soon(ping(&newcomer, &TWO)).await.unwrap();
+        within_timeout(ping(&newcomer, &PEER_TWO)).await.unwrap();
     }
-    soon(ping(&one, &TWO)).await.unwrap();
+    within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
     copy(&good, &files);
     two.reload_certificates().unwrap();
 }

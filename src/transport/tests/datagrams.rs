@@ -3,11 +3,11 @@
 use super::*;
 
 /// Two nodes with a link from the first to the second.
-async fn linked(network: &MemoryNetwork) -> (Transport, Transport, Datagrams) {
-    let (one, _incoming) = Plan::default().start(network, 1).await;
-    let (two, incoming) = Plan::default().start(network, 2).await;
+async fn linked_pair(network: &MemoryNetwork) -> (Transport, Transport, Datagrams) {
+    let (one, _incoming) = NodeSpec::default().start(network, 1).await;
+    let (two, incoming) = NodeSpec::default().start(network, 2).await;
     echo(incoming);
-    soon(ping(&one, &TWO)).await.unwrap();
+    within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
     let datagrams = two.datagrams();
     (one, two, datagrams)
 }
@@ -19,58 +19,58 @@ fn body(number: u32, size: usize) -> BytesMut {
 }
 
 /// Takes in what comes until nothing has come for a while; gives the numbers.
-async fn heard(datagrams: &mut Datagrams) -> Vec<u32> {
-    let mut heard = Vec::new();
+async fn drain(datagrams: &mut Datagrams) -> Vec<u32> {
+    let mut received = Vec::new();
     let pause = Duration::from_millis(500);
-    while timeout(pause, datagrams.receive(&mut heard, 64)).await.is_ok_and(|count| count > 0) {}
-    heard.iter().map(|d| u32::from_be_bytes(d.body[..4].try_into().unwrap())).collect()
+    while timeout(pause, datagrams.receive(&mut received, 64)).await.is_ok_and(|count| count > 0) {}
+    received.iter().map(|d| u32::from_be_bytes(d.body[..4].try_into().unwrap())).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_largest_datagram_fits_the_smallest_path_and_a_larger_one_is_refused() {
     let network = MemoryNetwork::new(1);
-    let (one, two, mut datagrams) = linked(&network).await;
-    one.datagram(&TWO, Class::Publish, body(7, DATAGRAM_MAX)).unwrap();
-    let mut taken = Vec::new();
-    soon(datagrams.receive(&mut taken, 8)).await;
-    let Datagram { remote, class, body: heard } = &taken[0];
-    assert_eq!((remote.id, *class, heard.len()), (id(1), Class::Publish, DATAGRAM_MAX));
-    let refused = one.datagram(&TWO, Class::Publish, body(7, DATAGRAM_MAX + 1)).unwrap_err();
+    let (one, two, mut datagrams) = linked_pair(&network).await;
+    one.datagram(&PEER_TWO, Class::Publish, body(7, DATAGRAM_MAX)).unwrap();
+    let mut batch = Vec::new();
+    within_timeout(datagrams.receive(&mut batch, 8)).await;
+    let Datagram { remote, class, body: received } = &batch[0];
+    assert_eq!((remote.id, *class, received.len()), (id(1), Class::Publish, DATAGRAM_MAX));
+    let refused = one.datagram(&PEER_TWO, Class::Publish, body(7, DATAGRAM_MAX + 1)).unwrap_err();
     assert_eq!(refused.to_string(), "publish frame of 1151 bytes exceeds the limit of 1150 bytes");
     // Not by luck: the engine's own limit on a path of 1,200 bytes is no smaller.
-    let link = one.0.0.links.to(&TWO).unwrap();
+    let link = one.0.0.links.get(&PEER_TWO).unwrap();
     assert!(link.connection.max_datagram_size().unwrap() > DATAGRAM_MAX);
     assert_eq!((one.datagram_report().sent, two.datagram_report().received), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_datagram_dials_nobody() {
+async fn datagram_does_not_dial() {
     let network = MemoryNetwork::new(1);
-    let (one, _incoming) = Plan::default().start(&network, 1).await;
-    let (_two, incoming) = Plan::default().start(&network, 2).await;
+    let (one, _incoming) = NodeSpec::default().start(&network, 1).await;
+    let (_two, incoming) = NodeSpec::default().start(&network, 2).await;
     echo(incoming);
-    let refused = one.datagram(&TWO, Class::Publish, body(1, 4)).unwrap_err();
+    let refused = one.datagram(&PEER_TWO, Class::Publish, body(1, 4)).unwrap_err();
     assert!(refused.effect_is_none(), "{refused}");
     assert_eq!(network.trace().sent, 0);
-    soon(ping(&one, &TWO)).await.unwrap();
-    one.datagram(&TWO, Class::Publish, body(1, 4)).unwrap();
-    let other = Peer { id: Some(id(9)), ..TWO };
+    within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
+    one.datagram(&PEER_TWO, Class::Publish, body(1, 4)).unwrap();
+    let other = Peer { id: Some(id(9)), ..PEER_TWO };
     assert!(one.datagram(&other, Class::Publish, body(1, 4)).is_err(), "another node is there");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_peer_gets_none() {
+async fn datagram_to_closed_peer_fails() {
     let network = MemoryNetwork::new(1);
-    let (one, two, _datagrams) = linked(&network).await;
+    let (one, two, _datagrams) = linked_pair(&network).await;
     two.close("leaving").await;
     tokio::time::sleep(Duration::from_millis(10)).await;
-    assert!(one.datagram(&TWO, Class::Publish, body(1, 4)).is_err());
+    assert!(one.datagram(&PEER_TWO, Class::Publish, body(1, 4)).is_err());
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_ones_stay_lost_and_none_comes_twice() {
+async fn datagrams_are_neither_resent_nor_duplicated() {
     let network = MemoryNetwork::new(5);
-    let (one, two, mut datagrams) = linked(&network).await;
+    let (one, two, mut datagrams) = linked_pair(&network).await;
     network.set_default(Link {
         delay: Duration::from_millis(1),
         jitter: Duration::from_millis(15),
@@ -78,36 +78,36 @@ async fn lost_ones_stay_lost_and_none_comes_twice() {
         duplication: 0.2,
         ..Link::default()
     });
-    let listening = tokio::spawn(async move { heard(&mut datagrams).await });
+    let receiver = tokio::spawn(async move { drain(&mut datagrams).await });
     for number in 0..500 {
-        one.datagram(&TWO, Class::Publish, body(number, 100)).unwrap();
+        one.datagram(&PEER_TWO, Class::Publish, body(number, 100)).unwrap();
         tokio::time::sleep(Duration::from_millis(4)).await;
     }
-    let mut heard = listening.await.unwrap();
-    assert!(!heard.is_sorted(), "some overtook others");
-    assert!(heard.len() < 450 && heard.len() > 300, "{} of 500", heard.len());
-    assert_eq!(two.datagram_report().received, heard.len() as u64);
-    heard.sort_unstable();
-    assert!(heard.windows(2).all(|pair| pair[0] < pair[1]));
+    let mut received = receiver.await.unwrap();
+    assert!(!received.is_sorted(), "some overtook others");
+    assert!(received.len() < 450 && received.len() > 300, "{} of 500", received.len());
+    assert_eq!(two.datagram_report().received, received.len() as u64);
+    received.sort_unstable();
+    assert!(received.windows(2).all(|pair| pair[0] < pair[1]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_is_bounded_and_counted_on_both_sides() {
     let network = MemoryNetwork::new(1);
-    let (one, two, mut datagrams) = linked(&network).await;
+    let (one, two, mut datagrams) = linked_pair(&network).await;
     let buffer = u32::try_from(Config::default().datagram_buffer.as_u64()).unwrap();
     for number in 0..2_000 {
-        one.datagram(&TWO, Class::Publish, body(number, 1_000)).unwrap();
+        one.datagram(&PEER_TWO, Class::Publish, body(number, 1_000)).unwrap();
     }
     let report = one.datagram_report();
     assert_eq!(report.sent, 2_000);
     assert!(report.displaced > 2_000 - u64::from(buffer) / 1_000, "{report:?}");
-    let kept = heard(&mut datagrams).await;
+    let kept = drain(&mut datagrams).await;
     assert_eq!(kept.len() as u64, 2_000 - report.displaced, "{report:?}");
     assert_eq!(kept.last(), Some(&1_999), "the newest are kept");
     // The receiver no longer reads them.
     for number in 0..6_000 {
-        one.datagram(&TWO, Class::Publish, body(number, 4)).unwrap();
+        one.datagram(&PEER_TWO, Class::Publish, body(number, 4)).unwrap();
         if number % 100 == 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -116,26 +116,27 @@ async fn a_flood_is_bounded_and_counted_on_both_sides() {
     let report = two.datagram_report();
     assert_eq!(report.received, 6_000 + kept.len() as u64, "{report:?}");
     assert_eq!(report.overflowed, 6_000 - 4_096);
-    soon(ping(&one, &TWO)).await.unwrap();
+    within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flood_that_does_not_end_leaves_the_link_to_streams_by_turns() {
+async fn endless_flood_does_not_starve_streams() {
     let network = MemoryNetwork::new(3);
-    let (one, _two, _datagrams) = linked(&network).await;
+    let (one, _two, _datagrams) = linked_pair(&network).await;
     let delay = Duration::from_millis(10);
     network.set_default(Link { delay, loss: 0.02, ..Link::default() });
     let flooder = one.clone();
     let flood = tokio::spawn(async move {
         for number in 0.. {
             // Held back or not, it goes on.
-            let _sent = flooder.datagram(&TWO, Class::Publish, body(number, 30));
+            let _sent = flooder.datagram(&PEER_TWO, Class::Publish, body(number, 30));
             if number % 500 == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
     });
-    let (mut sender, mut receiver, _) = soon(one.open(&TWO, purpose(Class::Append))).await.unwrap();
+    let (mut sender, mut receiver, _) =
+        within_timeout(one.open(&PEER_TWO, purpose(Class::Append))).await.unwrap();
     let mut slowest = Duration::ZERO;
     for _ in 0..20 {
         let before = tokio::time::Instant::now();
@@ -151,15 +152,15 @@ async fn a_flood_that_does_not_end_leaves_the_link_to_streams_by_turns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_no_node_sends_is_counted_and_nothing_else() {
+async fn malformed_datagrams_are_counted_and_ignored() {
     let network = MemoryNetwork::new(1);
-    let (one, two, mut datagrams) = linked(&network).await;
-    let link = one.0.0.links.to(&TWO).unwrap();
+    let (one, two, mut datagrams) = linked_pair(&network).await;
+    let link = one.0.0.links.get(&PEER_TWO).unwrap();
     for bytes in [&b""[..], b"\xff", b"body\x08", b"body\xc8"] {
         link.connection.send_datagram(Bytes::copy_from_slice(bytes)).unwrap();
     }
-    one.datagram(&TWO, Class::Publish, body(3, 4)).unwrap();
-    assert_eq!(heard(&mut datagrams).await, [3]);
+    one.datagram(&PEER_TWO, Class::Publish, body(3, 4)).unwrap();
+    assert_eq!(drain(&mut datagrams).await, [3]);
     assert_eq!(two.datagram_report().malformed, 4);
-    soon(ping(&one, &TWO)).await.unwrap();
+    within_timeout(ping(&one, &PEER_TWO)).await.unwrap();
 }

@@ -6,9 +6,9 @@ mod calls;
 pub(super) mod certificates;
 mod datagrams;
 mod faults;
+mod handshake;
+mod invalid_input;
 mod liveness;
-mod meeting;
-mod strangers;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,16 +20,16 @@ use super::*;
 use crate::ids::{FormationId, GroupId, NodeId};
 
 /// The second node, as others seek it.
-const TWO: Peer = Peer {
+const PEER_TWO: Peer = Peer {
     id: Some(NodeId::from_random(2)),
     address: SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2)), 7_400),
 };
 
 /// Long enough for anything that is going to happen.
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a node is started with.
-struct Plan {
+struct NodeSpec {
     cluster: &'static str,
     secret: u8,
     previous: Option<u8>,
@@ -39,7 +39,7 @@ struct Plan {
     config: Config,
 }
 
-impl Default for Plan {
+impl Default for NodeSpec {
     fn default() -> Self {
         Self {
             cluster: "game",
@@ -72,7 +72,7 @@ fn peer(number: u8) -> Peer {
     Peer { id: Some(id(number.into())), address: address(number) }
 }
 
-impl Plan {
+impl NodeSpec {
     /// Starts node `number` at its address.
     async fn start(self, network: &MemoryNetwork, number: u8) -> (Transport, Incoming) {
         self.start_as(network, number, number.into()).await
@@ -128,8 +128,8 @@ fn echo(mut incoming: Incoming) {
 }
 
 /// Waits for `future`, which is to happen soon.
-async fn soon<F: Future>(future: F) -> F::Output {
-    timeout(SOON, future).await.expect("it should have happened by now")
+async fn within_timeout<F: Future>(future: F) -> F::Output {
+    timeout(TIMEOUT, future).await.expect("it should have happened by now")
 }
 
 /// Opens a stream and sends one frame there and back.

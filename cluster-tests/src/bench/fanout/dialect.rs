@@ -8,7 +8,7 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::quoted;
 
 /// How long a payload is: eight bytes of its number, and filler.
-pub const PAYLOAD: usize = 128;
+pub const PAYLOAD_LEN: usize = 128;
 /// The number of a message that only shows that a subscription is in effect.
 pub const PROBE: u64 = u64::MAX;
 
@@ -23,8 +23,8 @@ pub enum Dialect {
 
 /// Gives the payload of a message.
 #[must_use]
-pub fn payload(number: u64) -> [u8; PAYLOAD] {
-    let mut payload = [b'x'; PAYLOAD];
+pub fn payload(number: u64) -> [u8; PAYLOAD_LEN] {
+    let mut payload = [b'x'; PAYLOAD_LEN];
     if let Some(head) = payload.first_chunk_mut() {
         *head = number.to_be_bytes();
     }
@@ -40,7 +40,7 @@ pub fn number(payload: &[u8]) -> Option<u64> {
 impl Dialect {
     /// What a client says first, and how the answer ends that shows that it was taken; a publisher listens to nothing.
     #[must_use]
-    pub fn greeting(self, listens_to: Option<&str>) -> (Vec<u8>, Vec<u8>) {
+    pub fn handshake(self, listens_to: Option<&str>) -> (Vec<u8>, Vec<u8>) {
         match (self, listens_to) {
             (Self::Resp, Some(channel)) => {
                 (encode(&[b"SUBSCRIBE", channel.as_bytes()]), b":1\r\n".to_vec())
@@ -58,23 +58,23 @@ impl Dialect {
 
     /// Appends what a publisher says to publish a message; if `wants_answer`, so that the server answers, which RESP does in
     /// any case.
-    pub fn publish(self, channel: &str, of: u64, wants_answer: bool, to: &mut Vec<u8>) {
-        let payload = payload(of);
+    pub fn publish(self, channel: &str, sequence: u64, wants_answer: bool, out: &mut Vec<u8>) {
+        let payload = payload(sequence);
         match self {
             Self::Resp => {
                 let length = channel.len();
                 let head =
-                    format!("*3\r\n$7\r\nPUBLISH\r\n${length}\r\n{channel}\r\n${PAYLOAD}\r\n");
-                to.extend_from_slice(head.as_bytes());
-                to.extend_from_slice(&payload);
-                to.extend_from_slice(b"\r\n");
+                    format!("*3\r\n$7\r\nPUBLISH\r\n${length}\r\n{channel}\r\n${PAYLOAD_LEN}\r\n");
+                out.extend_from_slice(head.as_bytes());
+                out.extend_from_slice(&payload);
+                out.extend_from_slice(b"\r\n");
             }
             Self::Nats => {
-                to.extend_from_slice(format!("PUB {channel} {PAYLOAD}\r\n").as_bytes());
-                to.extend_from_slice(&payload);
-                to.extend_from_slice(b"\r\n");
+                out.extend_from_slice(format!("PUB {channel} {PAYLOAD_LEN}\r\n").as_bytes());
+                out.extend_from_slice(&payload);
+                out.extend_from_slice(b"\r\n");
                 if wants_answer {
-                    to.extend_from_slice(b"PING\r\n");
+                    out.extend_from_slice(b"PING\r\n");
                 }
             }
         }
@@ -82,7 +82,7 @@ impl Dialect {
 
     /// Gives a byte that stands once in each answer to a publisher, and nowhere else.
     #[must_use]
-    pub const fn answer_mark(self) -> u8 {
+    pub const fn reply_marker(self) -> u8 {
         match self {
             Self::Resp => b':',
             // Of PONG; the server's own PING has none.
@@ -96,11 +96,11 @@ impl Dialect {
         let head = match self {
             Self::Resp => {
                 let length = channel.len();
-                format!("*3\r\n$7\r\nmessage\r\n${length}\r\n{channel}\r\n${PAYLOAD}\r\n")
+                format!("*3\r\n$7\r\nmessage\r\n${length}\r\n{channel}\r\n${PAYLOAD_LEN}\r\n")
             }
-            Self::Nats => format!("MSG {channel} 1 {PAYLOAD}\r\n"),
+            Self::Nats => format!("MSG {channel} 1 {PAYLOAD_LEN}\r\n"),
         };
-        Frame { length: head.len() + PAYLOAD + 2, head: head.into_bytes() }
+        Frame { length: head.len() + PAYLOAD_LEN + 2, head: head.into_bytes() }
     }
 }
 
@@ -116,7 +116,7 @@ impl Frame {
     ///
     /// # Errors
     /// When something else arrives.
-    pub fn take(&self, bytes: &[u8], mut visit: impl FnMut(u64) -> Outcome) -> Outcome<usize> {
+    pub fn parse(&self, bytes: &[u8], mut visit: impl FnMut(u64) -> Outcome) -> Outcome<usize> {
         const PING: &[u8] = b"PING\r\n";
         let mut rest = bytes;
         while rest.len() >= PING.len() {
@@ -144,11 +144,11 @@ mod tests {
     #[test]
     fn messages_are_found_wherever_the_stream_is_cut() {
         let payload = |number| String::from_utf8(payload(number).to_vec()).unwrap();
-        for (dialect, one, ping) in [
+        for (dialect, header, ping) in [
             (Dialect::Resp, "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$128\r\n", ""),
             (Dialect::Nats, "MSG c 1 128\r\n", "PING\r\n"),
         ] {
-            let text = format!("{one}{}\r\n{ping}{one}{}\r\n", payload(7), payload(8));
+            let text = format!("{header}{}\r\n{ping}{header}{}\r\n", payload(7), payload(8));
             let bytes = text.as_bytes();
             for cut in 0..=bytes.len() {
                 let (mut numbers, frame) = (Vec::new(), dialect.frame("c"));
@@ -156,11 +156,11 @@ mod tests {
                     numbers.push(number);
                     Ok(())
                 };
-                let used = frame.take(&bytes[..cut], &mut visit).unwrap();
-                let all = frame.take(&bytes[used..], &mut visit).unwrap();
+                let used = frame.parse(&bytes[..cut], &mut visit).unwrap();
+                let all = frame.parse(&bytes[used..], &mut visit).unwrap();
                 assert_eq!((numbers, used + all), (vec![7, 8], bytes.len()), "cut at {cut}");
             }
         }
-        assert!(Dialect::Resp.frame("c").take(&[b'-'; 300], |_| Ok(())).is_err());
+        assert!(Dialect::Resp.frame("c").parse(&[b'-'; 300], |_| Ok(())).is_err());
     }
 }

@@ -16,15 +16,15 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::dialect::{Dialect, Frame, PROBE};
-use super::{Pace, Shown};
+use super::{Measurement, Pace};
 use crate::harness::failure::{Failure, Outcome};
 
 /// How many bytes are asked of the system at once.
 const READ_MAX: usize = 64 * 1024;
 /// How long anything may stand still before the measurement has failed.
-const PATIENCE: Duration = Duration::from_secs(20);
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Between two probes.
-const PROBE_PAUSE: Duration = Duration::from_millis(10);
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What is to be measured.
 #[derive(Debug, Clone)]
@@ -49,28 +49,28 @@ struct Progress {
     received: Vec<AtomicU64>,
     probed: Vec<AtomicBool>,
     answered: AtomicU64,
-    moved: Notify,
+    changed: Notify,
 }
 
 impl Progress {
-    fn least(&self) -> u64 {
+    fn min_received(&self) -> u64 {
         self.received.iter().map(|count| count.load(Ordering::Acquire)).min().unwrap_or_default()
     }
 
-    async fn until(&self, is_there: impl Fn(&Self) -> bool) -> Outcome {
+    async fn wait_until(&self, condition: impl Fn(&Self) -> bool) -> Outcome {
         let waiting = async {
-            while !is_there(self) {
-                self.moved.notified().await;
+            while !condition(self) {
+                self.changed.notified().await;
             }
         };
-        let late = || {
-            let least = self.least();
-            let most = self.received.iter().map(|count| count.load(Ordering::Acquire)).max();
-            let most = most.unwrap_or_default();
-            let text = format!("nothing for {PATIENCE:?}; listeners have {least} to {most}");
+        let timed_out = || {
+            let min = self.min_received();
+            let max = self.received.iter().map(|count| count.load(Ordering::Acquire)).max();
+            let max = max.unwrap_or_default();
+            let text = format!("nothing for {STALL_TIMEOUT:?}; listeners have {min} to {max}");
             Failure::new(text)
         };
-        timeout(PATIENCE, waiting).await.map_err(|_| late())
+        timeout(STALL_TIMEOUT, waiting).await.map_err(|_| timed_out())
     }
 }
 
@@ -78,7 +78,7 @@ impl Progress {
 ///
 /// # Errors
 /// When a connection ends, a message is missing, or nothing moves any more.
-pub async fn measure(plan: Plan) -> Outcome<Shown> {
+pub async fn measure(plan: Plan) -> Outcome<Measurement> {
     let work = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(with_listeners(&plan))
@@ -87,30 +87,30 @@ pub async fn measure(plan: Plan) -> Outcome<Shown> {
     measured.map_err(|error| Failure::new(format!("the driver broke: {error}")))?
 }
 
-async fn with_listeners(plan: &Plan) -> Outcome<Shown> {
+async fn with_listeners(plan: &Plan) -> Outcome<Measurement> {
     let count = plan.listeners;
     let progress = Arc::new(Progress {
         received: (0..count).map(|_| AtomicU64::new(0)).collect(),
         probed: (0..count).map(|_| AtomicBool::new(false)).collect(),
         answered: AtomicU64::new(0),
-        moved: Notify::new(),
+        changed: Notify::new(),
     });
     let mut tasks = JoinSet::new();
-    for (place, server) in plan.servers.iter().cycle().take(count).enumerate() {
+    for (index, server) in plan.servers.iter().cycle().take(count).enumerate() {
         let (stream, rest) = connect(*server, plan.dialect, Some(&plan.channel)).await?;
         let frame = plan.dialect.frame(&plan.channel);
-        tasks.spawn(listen(stream, rest, frame, place, Arc::clone(&progress)));
+        tasks.spawn(listen(stream, rest, frame, index, Arc::clone(&progress)));
     }
     let Some(server) = plan.servers.first() else { return Err(Failure::new("no server")) };
     let (stream, _) = connect(*server, plan.dialect, None).await?;
     let (reader, mut writer) = stream.into_split();
-    tasks.spawn(answers(reader, plan.dialect.answer_mark(), Arc::clone(&progress)));
+    tasks.spawn(count_replies(reader, plan.dialect.reply_marker(), Arc::clone(&progress)));
     let publishing = async {
         probe(plan, &mut writer, &progress).await?;
         publish(plan, &mut writer, &progress).await
     };
     tokio::select! {
-        shown = publishing => shown,
+        result = publishing => result,
         Some(ended) = tasks.join_next() => match ended {
             Ok(Err(failure)) => Err(failure),
             Ok(Ok(())) | Err(_) => Err(Failure::new("a listener ended")),
@@ -127,12 +127,12 @@ async fn connect(
     let greeting = async {
         let mut stream = TcpStream::connect(server).await?;
         stream.set_nodelay(true)?;
-        let (greeting, end) = dialect.greeting(listens_to);
+        let (greeting, end) = dialect.handshake(listens_to);
         stream.write_all(&greeting).await?;
         let mut answer = Vec::new();
         loop {
-            let found = answer.windows(end.len()).position(|part| part == end);
-            if let Some(at) = found {
+            let position = answer.windows(end.len()).position(|part| part == end);
+            if let Some(at) = position {
                 return Ok((stream, answer.split_off(at + end.len())));
             }
             if stream.read_buf(&mut answer).await? == 0 {
@@ -141,47 +141,49 @@ async fn connect(
             }
         }
     };
-    let late = |_| Failure::new(format!("{server} does not answer a greeting"));
-    timeout(PATIENCE, greeting).await.map_err(late)?
+    let timed_out = |_| Failure::new(format!("{server} does not answer a greeting"));
+    timeout(STALL_TIMEOUT, greeting).await.map_err(timed_out)?
 }
 
 /// Counts messages, each of which must have the next number.
 async fn listen(
     mut stream: TcpStream,
-    mut held: Vec<u8>,
+    mut buffer: Vec<u8>,
     frame: Frame,
-    place: usize,
+    index: usize,
     progress: Arc<Progress>,
 ) -> Outcome {
-    let (Some(received), Some(probed)) = (progress.received.get(place), progress.probed.get(place))
+    let (Some(received), Some(probed)) = (progress.received.get(index), progress.probed.get(index))
     else {
         return Err(Failure::new("no such listener"));
     };
-    held.reserve(READ_MAX);
-    let mut due = 0;
+    buffer.reserve(READ_MAX);
+    let mut expected = 0;
     loop {
-        let used = frame.take(&held, |number| {
+        let used = frame.parse(&buffer, |number| {
             if number == PROBE {
                 probed.store(true, Ordering::Release);
-            } else if number == due {
-                due += 1;
+            } else if number == expected {
+                expected += 1;
             } else {
-                return Err(Failure::new(format!("message {number} came when {due} was due")));
+                return Err(Failure::new(format!("message {number} came when {expected} was due")));
             }
             Ok(())
         })?;
-        held.drain(..used);
-        received.store(due, Ordering::Release);
-        progress.moved.notify_one();
-        held.reserve(READ_MAX);
-        if stream.read_buf(&mut held).await? == 0 {
-            return Err(Failure::new(format!("a listener's server hung up after {due} messages")));
+        buffer.drain(..used);
+        received.store(expected, Ordering::Release);
+        progress.changed.notify_one();
+        buffer.reserve(READ_MAX);
+        if stream.read_buf(&mut buffer).await? == 0 {
+            return Err(Failure::new(format!(
+                "a listener's server hung up after {expected} messages"
+            )));
         }
     }
 }
 
 /// Counts the answers to the publisher.
-async fn answers(mut reader: OwnedReadHalf, mark: u8, progress: Arc<Progress>) -> Outcome {
+async fn count_replies(mut reader: OwnedReadHalf, mark: u8, progress: Arc<Progress>) -> Outcome {
     let mut buffer = Vec::with_capacity(READ_MAX);
     loop {
         buffer.clear();
@@ -194,7 +196,7 @@ async fn answers(mut reader: OwnedReadHalf, mark: u8, progress: Arc<Progress>) -
         }
         let count = buffer.iter().filter(|byte| **byte == mark).count() as u64;
         progress.answered.fetch_add(count, Ordering::AcqRel);
-        progress.moved.notify_one();
+        progress.changed.notify_one();
     }
 }
 
@@ -204,21 +206,21 @@ async fn probe(
     writer: &mut (impl AsyncWriteExt + Unpin),
     progress: &Progress,
 ) -> Outcome {
-    let begun = Instant::now();
-    let mut asked = 0;
+    let start = Instant::now();
+    let mut sent = 0;
     let all_probed =
         |progress: &Progress| progress.probed.iter().all(|probed| probed.load(Ordering::Acquire));
     while !all_probed(progress) {
         let mut text = Vec::new();
         plan.dialect.publish(&plan.channel, PROBE, true, &mut text);
         writer.write_all(&text).await?;
-        asked += 1;
-        progress.until(|progress| progress.answered.load(Ordering::Acquire) >= asked).await?;
+        sent += 1;
+        progress.wait_until(|progress| progress.answered.load(Ordering::Acquire) >= sent).await?;
         if !all_probed(progress) {
             // Reached or not: the next probe shows.
-            let _late = timeout(PROBE_PAUSE, progress.until(all_probed)).await;
+            let _elapsed = timeout(PROBE_INTERVAL, progress.wait_until(all_probed)).await;
         }
-        if begun.elapsed() > PATIENCE {
+        if start.elapsed() > STALL_TIMEOUT {
             let reached = progress.probed.iter().filter(|seen| seen.load(Ordering::Acquire));
             let (reached, all) = (reached.count(), plan.listeners);
             return Err(Failure::new(format!("{reached} of {all} listeners get anything")));
@@ -233,28 +235,30 @@ async fn publish(
     plan: &Plan,
     writer: &mut (impl AsyncWriteExt + Unpin),
     progress: &Progress,
-) -> Outcome<Shown> {
-    let Pace { window, step, is_answered, .. } = plan.pace;
-    let begun = Instant::now();
+) -> Outcome<Measurement> {
+    let Pace { window, step, awaits_reply, .. } = plan.pace;
+    let start = Instant::now();
     let (mut sent, mut text) = (0, Vec::new());
-    while begun.elapsed() < plan.time {
-        let enough = (sent + step).saturating_sub(window);
-        if progress.least() < enough {
-            progress.until(|progress| progress.least() >= enough).await?;
+    while start.elapsed() < plan.time {
+        let required = (sent + step).saturating_sub(window);
+        if progress.min_received() < required {
+            progress.wait_until(|progress| progress.min_received() >= required).await?;
         }
         text.clear();
         for number in sent..sent + step {
-            plan.dialect.publish(&plan.channel, number, is_answered, &mut text);
+            plan.dialect.publish(&plan.channel, number, awaits_reply, &mut text);
         }
         writer.write_all(&text).await?;
         sent += step;
-        if is_answered {
-            progress.until(|progress| progress.answered.load(Ordering::Acquire) >= sent).await?;
+        if awaits_reply {
+            progress
+                .wait_until(|progress| progress.answered.load(Ordering::Acquire) >= sent)
+                .await?;
         } else {
             // On one thread, or the listeners would wait for the window to be full.
             tokio::task::yield_now().await;
         }
     }
-    progress.until(|progress| progress.least() >= sent).await?;
-    Ok(Shown { published: sent, listeners: plan.listeners, elapsed: begun.elapsed() })
+    progress.wait_until(|progress| progress.min_received() >= sent).await?;
+    Ok(Measurement { published: sent, listeners: plan.listeners, elapsed: start.elapsed() })
 }

@@ -21,40 +21,43 @@ use tokio::time::{Instant, timeout};
 
 use super::dialect::{number, payload};
 use super::drive::Plan;
-use super::{Pace, Shown};
+use super::{Measurement, Pace};
 use crate::harness::client::{Arrival, Client, encode};
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::reply::Reply;
 
 /// How long anything may stand still before the measurement has failed.
-const PATIENCE: Duration = Duration::from_secs(20);
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Measures the programs at `plan.servers`; the first one publishes.
-pub(super) async fn measure(plan: Plan) -> Outcome<Shown> {
+pub(super) async fn measure(plan: Plan) -> Outcome<Measurement> {
     let Plan { servers, listeners, channel, pace, time, .. } = plan;
     let (count, mut clients) = (servers.len(), Vec::new());
-    for (place, server) in servers.into_iter().enumerate() {
+    for (index, server) in servers.into_iter().enumerate() {
         let mut client = Client::connect(server).await?;
-        let (each, every) = (listeners / count, pace.told_every);
-        order(&mut client, &format!("listen {channel} {each} {every} {place}")).await?;
+        let (per_process, every) = (listeners / count, pace.ack_every);
+        send_command(&mut client, &format!("listen {channel} {per_process} {every} {index}"))
+            .await?;
         clients.push(client);
     }
     let publish = format!("publish {channel} {count} {pace} {}", time.as_millis());
-    let [published, micros] = order(&mut clients[0], &publish).await?[..] else {
+    let [published, micros] = send_command(&mut clients[0], &publish).await?[..] else {
         return Err(Failure::new("the publisher reports no count"));
     };
     for client in &mut clients {
-        let got = order(client, "quiet").await?;
-        let is_all = got == vec![published; listeners / count];
-        ensure(is_all, || format!("{published} were published, and listeners got {got:?}"))?;
+        let received = send_command(client, "quiet").await?;
+        let is_complete = received == vec![published; listeners / count];
+        ensure(is_complete, || {
+            format!("{published} were published, and listeners got {received:?}")
+        })?;
     }
-    Ok(Shown { published, listeners, elapsed: Duration::from_micros(micros) })
+    Ok(Measurement { published, listeners, elapsed: Duration::from_micros(micros) })
 }
 
 /// Gives an order, and returns the numbers of the answer.
-async fn order(client: &mut Client, line: &str) -> Outcome<Vec<u64>> {
+async fn send_command(client: &mut Client, line: &str) -> Outcome<Vec<u64>> {
     client.send(&encode(&[b"FANOUT", line.as_bytes()])).await?;
-    let arrival = client.next(PATIENCE * 3).await?;
+    let arrival = client.next(STALL_TIMEOUT * 3).await?;
     let Arrival::Reply(Reply::Bulk(text)) = &arrival else {
         return Err(Failure::new(format!("'{line}' gave {arrival:?}")));
     };
@@ -64,11 +67,11 @@ async fn order(client: &mut Client, line: &str) -> Outcome<Vec<u64>> {
 /// The part that runs inside each program.
 pub(crate) struct Program {
     node: Node,
-    group: Option<Group>,
+    group: Option<ListenerGroup>,
 }
 
 /// The listeners of one measurement.
-struct Group {
+struct ListenerGroup {
     counts: Arc<Counts>,
     tasks: JoinSet<Outcome>,
 }
@@ -76,9 +79,9 @@ struct Group {
 /// How far they are.
 struct Counts {
     received: Vec<AtomicU64>,
-    told_every: u64,
+    ack_every: u64,
     /// How many times it was told.
-    told: AtomicU64,
+    last_ack: AtomicU64,
 }
 
 impl Program {
@@ -86,56 +89,56 @@ impl Program {
         Self { node: node.clone(), group: None }
     }
 
-    pub(crate) async fn follow(&mut self, line: &str) -> Outcome<String> {
+    pub(crate) async fn execute(&mut self, line: &str) -> Outcome<String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let number = |text: &str| {
             text.parse::<u64>().map_err(|_| Failure::new(format!("{text} is no number")))
         };
         match words[..] {
-            ["listen", channel, count, every, place] => {
-                self.listen(channel, number(count)?, number(every)?, number(place)?).await?;
+            ["listen", channel, count, every, index] => {
+                self.listen(channel, number(count)?, number(every)?, number(index)?).await?;
                 Ok(String::new())
             }
-            ["publish", channel, processes, window, step, is_answered, every, time] => {
+            ["publish", channel, processes, window, step, awaits_reply, every, time] => {
                 let pace = Pace {
                     window: number(window)?,
                     step: number(step)?,
-                    is_answered: is_answered == "true",
-                    told_every: number(every)?,
+                    awaits_reply: awaits_reply == "true",
+                    ack_every: number(every)?,
                 };
                 let time = Duration::from_millis(number(time)?);
                 let processes = usize::try_from(number(processes)?).unwrap_or(usize::MAX);
                 let (published, elapsed) = self.publish(channel, processes, pace, time).await?;
                 Ok(format!("{published} {}", elapsed.as_micros()))
             }
-            ["quiet"] => self.quiet().await,
+            ["quiet"] => self.stop_listeners().await,
             _ => Err(Failure::new(format!("'{line}' is nothing that it could do"))),
         }
     }
 
-    async fn listen(&mut self, channel: &str, count: u64, told_every: u64, own: u64) -> Outcome {
+    async fn listen(&mut self, channel: &str, count: u64, ack_every: u64, process: u64) -> Outcome {
         let received = (0..count).map(|_| AtomicU64::new(0)).collect();
-        let counts = Arc::new(Counts { received, told_every, told: AtomicU64::new(0) });
+        let counts = Arc::new(Counts { received, ack_every, last_ack: AtomicU64::new(0) });
         let mut tasks = JoinSet::new();
-        for (place, _) in (0..count).enumerate() {
+        for (index, _) in (0..count).enumerate() {
             let subscriber = subscribe(&self.node, channel).await?;
             let (node, counts) = (self.node.clone(), Arc::clone(&counts));
-            let acks = acks(channel);
+            let acks = ack_channel(channel);
             tasks.spawn(async move {
-                count_messages(&subscriber, &counts, place, |least| {
-                    let tell = [own.to_be_bytes(), least.to_be_bytes()].concat();
-                    tell_publisher(&node, &acks, Bytes::from(tell))
+                count_messages(&subscriber, &counts, index, |slowest| {
+                    let ack = [process.to_be_bytes(), slowest.to_be_bytes()].concat();
+                    send_ack(&node, &acks, Bytes::from(ack))
                 })
                 .await
             });
         }
-        self.group = Some(Group { counts, tasks });
+        self.group = Some(ListenerGroup { counts, tasks });
         Ok(())
     }
 
     /// Ends the listeners and tells what each has got.
-    async fn quiet(&mut self) -> Outcome<String> {
-        let Some(Group { counts, mut tasks }) = self.group.take() else {
+    async fn stop_listeners(&mut self) -> Outcome<String> {
+        let Some(ListenerGroup { counts, mut tasks }) = self.group.take() else {
             return Err(Failure::new("nobody listens here"));
         };
         while let Some(ended) = tasks.try_join_next() {
@@ -154,33 +157,33 @@ impl Program {
         pace: Pace,
         time: Duration,
     ) -> Outcome<(u64, Duration)> {
-        let acks = subscribe(&self.node, &acks(channel)).await?;
-        let mut slowest = Slowest { acks, at: vec![0; processes] };
-        let Pace { window, step, is_answered, told_every } = pace;
+        let acks = subscribe(&self.node, &ack_channel(channel)).await?;
+        let mut tracker = AckTracker { acks, progress: vec![0; processes] };
+        let Pace { window, step, awaits_reply, ack_every } = pace;
         let name = Bytes::copy_from_slice(channel.as_bytes());
-        let (begun, mut sent) = (Instant::now(), 0_u64);
-        while begun.elapsed() < time || !sent.is_multiple_of(told_every) {
-            slowest.until((sent + step).saturating_sub(window)).await?;
+        let (start, mut sent) = (Instant::now(), 0_u64);
+        while start.elapsed() < time || !sent.is_multiple_of(ack_every) {
+            tracker.wait_for((sent + step).saturating_sub(window)).await?;
             let draft = |number| Draft {
                 kind: Kind::Channel,
                 channel: name.clone(),
                 payload: Bytes::copy_from_slice(&payload(number)),
             };
             let drafts: Vec<Draft> = (sent..sent + step).map(draft).collect();
-            for count in self.node.pubsub().publish_all(&drafts, is_answered) {
+            for count in self.node.pubsub().publish_all(&drafts, awaits_reply) {
                 let count = count.map_err(|error| Failure::new(error.to_string()))?;
-                if is_answered {
+                if awaits_reply {
                     count.await;
                 }
             }
             sent += step;
         }
-        slowest.until(sent).await?;
-        Ok((sent, begun.elapsed()))
+        tracker.wait_for(sent).await?;
+        Ok((sent, start.elapsed()))
     }
 }
 
-fn acks(channel: &str) -> String {
+fn ack_channel(channel: &str) -> String {
     format!("{channel}:acks")
 }
 
@@ -192,9 +195,9 @@ async fn subscribe(node: &Node, channel: &str) -> Outcome<Subscriber> {
     Ok(subscriber)
 }
 
-fn tell_publisher(node: &Node, acks: &str, ack: Bytes) -> Outcome {
-    let told = node.pubsub().publish(Kind::Channel, acks.as_bytes(), ack, false);
-    told.map(drop).map_err(|error| Failure::new(error.to_string()))
+fn send_ack(node: &Node, acks: &str, ack: Bytes) -> Outcome {
+    let result = node.pubsub().publish(Kind::Channel, acks.as_bytes(), ack, false);
+    result.map(drop).map_err(|error| Failure::new(error.to_string()))
 }
 
 async fn receive(subscriber: &Subscriber) -> Outcome<Bytes> {
@@ -209,47 +212,49 @@ async fn receive(subscriber: &Subscriber) -> Outcome<Bytes> {
 async fn count_messages(
     subscriber: &Subscriber,
     counts: &Counts,
-    place: usize,
-    tell: impl Fn(u64) -> Outcome,
+    index: usize,
+    report: impl Fn(u64) -> Outcome,
 ) -> Outcome {
-    let Some(received) = counts.received.get(place) else { return Ok(()) };
-    let mut due = 0;
+    let Some(received) = counts.received.get(index) else { return Ok(()) };
+    let mut expected = 0;
     loop {
         let payload = receive(subscriber).await?;
-        if number(&payload) != Some(due) {
-            return Err(Failure::new(format!("another message came when {due} was due")));
+        if number(&payload) != Some(expected) {
+            return Err(Failure::new(format!("another message came when {expected} was due")));
         }
-        due += 1;
+        expected += 1;
         // In one order with the reads below: of two that finish together, at least one must see both.
-        received.store(due, Ordering::SeqCst);
-        if due.is_multiple_of(counts.told_every) {
-            let each = counts.received.iter().map(|count| count.load(Ordering::SeqCst));
-            let least = each.min().unwrap_or_default() / counts.told_every;
+        received.store(expected, Ordering::SeqCst);
+        if expected.is_multiple_of(counts.ack_every) {
+            let all = counts.received.iter().map(|count| count.load(Ordering::SeqCst));
+            let slowest = all.min().unwrap_or_default() / counts.ack_every;
             // Two that come to the end of a part at the same time may both see it: one of them tells.
-            if counts.told.fetch_max(least, Ordering::AcqRel) < least {
-                tell(least * counts.told_every)?;
+            if counts.last_ack.fetch_max(slowest, Ordering::AcqRel) < slowest {
+                report(slowest * counts.ack_every)?;
             }
         }
     }
 }
 
 /// What the processes have told the publisher.
-struct Slowest {
+struct AckTracker {
     acks: Subscriber,
-    at: Vec<u64>,
+    progress: Vec<u64>,
 }
 
-impl Slowest {
-    async fn until(&mut self, enough: u64) -> Outcome {
-        while self.at.iter().min().copied().unwrap_or_default() < enough {
-            let ack = timeout(PATIENCE, receive(&self.acks)).await;
-            let late = |_| Failure::new(format!("at {:?}, and nothing for {PATIENCE:?}", self.at));
-            let ack = ack.map_err(late)??;
+impl AckTracker {
+    async fn wait_for(&mut self, required: u64) -> Outcome {
+        while self.progress.iter().min().copied().unwrap_or_default() < required {
+            let ack = timeout(STALL_TIMEOUT, receive(&self.acks)).await;
+            let timed_out = |_| {
+                Failure::new(format!("at {:?}, and nothing for {STALL_TIMEOUT:?}", self.progress))
+            };
+            let ack = ack.map_err(timed_out)??;
             let parts = (number(&ack), ack.get(8..).and_then(number));
-            let (Some(place), Some(least)) = parts else { return Err(Failure::new("no ack")) };
-            let place = usize::try_from(place).unwrap_or(usize::MAX);
-            if let Some(at) = self.at.get_mut(place) {
-                *at = least.max(*at);
+            let (Some(index), Some(slowest)) = parts else { return Err(Failure::new("no ack")) };
+            let index = usize::try_from(index).unwrap_or(usize::MAX);
+            if let Some(progress) = self.progress.get_mut(index) {
+                *progress = slowest.max(*progress);
             }
         }
         Ok(())

@@ -47,8 +47,8 @@ pub struct Line {
     #[arg(long, default_value_t = 2048, value_parser = clap::value_parser!(u64).range(8..=16_384))]
     window: u64,
     /// Only these sides
-    #[arg(long, value_delimiter = ',', default_values_t = Name::ALL)]
-    sides: Vec<Name>,
+    #[arg(long, value_delimiter = ',', default_values_t = System::ALL)]
+    sides: Vec<System>,
 }
 
 /// When the publisher sends the next message.
@@ -74,7 +74,7 @@ impl fmt::Display for Mode {
 
 /// What is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Name {
+pub enum System {
     /// Three nodes, clients at their Redis ports
     Quorate,
     /// Three programs with a node inside, listeners and publisher in them
@@ -85,11 +85,11 @@ pub enum Name {
     Nats,
 }
 
-impl Name {
+impl System {
     const ALL: [Self; 4] = [Self::Redis, Self::Nats, Self::Quorate, Self::Embedded];
 }
 
-impl fmt::Display for Name {
+impl fmt::Display for System {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Quorate => "quorate",
@@ -108,33 +108,33 @@ pub struct Pace {
     /// How many messages it sends at once.
     pub step: u64,
     /// Whether it waits for the answers of its server.
-    pub is_answered: bool,
+    pub awaits_reply: bool,
     /// After how many messages a process of its own tells how far its slowest listener is.
-    pub told_every: u64,
+    pub ack_every: u64,
 }
 
 impl Pace {
-    const fn of(mode: Mode, window: u64) -> Self {
-        let part = window / 8;
+    const fn new(mode: Mode, window: u64) -> Self {
+        let batch = window / 8;
         let (window, step) = match mode {
-            Mode::Pipelined => (window, part),
+            Mode::Pipelined => (window, batch),
             Mode::Answered => (window, 1),
             Mode::Alone => (1, 1),
         };
-        let told_every = if window == 1 { 1 } else { part };
-        Self { window, step, is_answered: matches!(mode, Mode::Answered), told_every }
+        let ack_every = if window == 1 { 1 } else { batch };
+        Self { window, step, awaits_reply: matches!(mode, Mode::Answered), ack_every }
     }
 }
 
 impl fmt::Display for Pace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {} {}", self.window, self.step, self.is_answered, self.told_every)
+        write!(f, "{} {} {} {}", self.window, self.step, self.awaits_reply, self.ack_every)
     }
 }
 
 /// What one measurement has shown; every listener has got every message.
 #[derive(Debug, Clone, Copy)]
-pub struct Shown {
+pub struct Measurement {
     /// How many messages were published.
     pub published: u64,
     /// How many listeners each of them went to.
@@ -144,27 +144,27 @@ pub struct Shown {
 }
 
 /// The servers of one side.
-enum Side {
-    Nodes(Name, Box<Cluster>),
+enum Deployment {
+    Nodes(System, Box<Cluster>),
     Redis(RedisServer),
     Nats(NatsCluster),
 }
 
-impl Side {
-    async fn start(name: Name) -> Outcome<Self> {
+impl Deployment {
+    async fn start(name: System) -> Outcome<Self> {
         Ok(match name {
-            Name::Quorate | Name::Embedded => {
+            System::Quorate | System::Embedded => {
                 let cluster = Cluster::start_with(PROCESSES, |_, options, _| {
-                    options.is_embedded = name == Name::Embedded;
+                    options.is_embedded = name == System::Embedded;
                     Ok(())
                 });
                 Self::Nodes(name, Box::new(cluster.await?))
             }
-            Name::Redis => {
+            System::Redis => {
                 let program = redis_server().ok_or_else(|| Failure::new("it is not installed"))?;
                 Self::Redis(RedisServer::start(&program).await?)
             }
-            Name::Nats => Self::Nats(NatsCluster::start(&nats::program()?, PROCESSES).await?),
+            System::Nats => Self::Nats(NatsCluster::start(&nats::program()?, PROCESSES).await?),
         })
     }
 
@@ -172,40 +172,47 @@ impl Side {
     #[expect(clippy::cast_precision_loss, reason = "far below what a double holds exactly")]
     async fn measure(&self, line: &Line, case: Case, number: usize, table: &mut Table) -> Outcome {
         let (name, servers, pids): (_, _, Vec<u32>) = match self {
-            Self::Nodes(name, it) => {
-                (*name, it.resp(), it.nodes.iter().map(|node| node.process.pid()).collect())
-            }
-            Self::Redis(it) => (Name::Redis, vec![it.address], vec![it.pid()]),
-            Self::Nats(it) => {
-                (Name::Nats, it.clients.clone(), it.processes.iter().map(Process::pid).collect())
-            }
+            Self::Nodes(name, cluster) => (
+                *name,
+                cluster.resp(),
+                cluster.nodes.iter().map(|node| node.process.pid()).collect(),
+            ),
+            Self::Redis(redis) => (System::Redis, vec![redis.address], vec![redis.pid()]),
+            Self::Nats(nats) => (
+                System::Nats,
+                nats.clients.clone(),
+                nats.processes.iter().map(Process::pid).collect(),
+            ),
         };
         let plan = Plan {
-            dialect: if name == Name::Nats { Dialect::Nats } else { Dialect::Resp },
+            dialect: if name == System::Nats { Dialect::Nats } else { Dialect::Resp },
             servers,
-            listeners: case.each * PROCESSES,
+            listeners: case.per_process * PROCESSES,
             channel: format!("fan:{number:08}"),
-            pace: Pace::of(case.mode, line.window),
+            pace: Pace::new(case.mode, line.window),
             time: Duration::from_secs_f64(line.time),
         };
-        let own = [std::process::id()];
-        let before = (total(&pids)?, total(&own)?);
-        let shown = if name == Name::Embedded {
+        let driver_pid = [std::process::id()];
+        let before = (total_cpu(&pids)?, total_cpu(&driver_pid)?);
+        let result = if name == System::Embedded {
             inside::measure(plan).await
         } else {
             drive::measure(plan).await
         };
-        let shown = shown.map_err(|failure| failure.during(name))?;
-        let (published, seconds) = (shown.published as f64, shown.elapsed.as_secs_f64());
-        let deliveries = published * shown.listeners as f64;
+        let result = result.map_err(|failure| failure.during(name))?;
+        let (published, seconds) = (result.published as f64, result.elapsed.as_secs_f64());
+        let deliveries = published * result.listeners as f64;
         for (row, value) in [
             ("deliveries a second", deliveries / seconds),
             ("µs a message", seconds * 1e6 / published),
             (
                 "servers' processor ns a delivery",
-                (total(&pids)? - before.0).as_secs_f64() * 1e9 / deliveries,
+                (total_cpu(&pids)? - before.0).as_secs_f64() * 1e9 / deliveries,
             ),
-            ("clients, % of a core", (total(&own)? - before.1).as_secs_f64() * 100.0 / seconds),
+            (
+                "clients, % of a core",
+                (total_cpu(&driver_pid)? - before.1).as_secs_f64() * 100.0 / seconds,
+            ),
         ] {
             table.add(&format!("{case}: {row}"), &name.to_string(), value);
         }
@@ -213,7 +220,7 @@ impl Side {
     }
 }
 
-fn total(pids: &[u32]) -> Outcome<Duration> {
+fn total_cpu(pids: &[u32]) -> Outcome<Duration> {
     pids.iter().map(|pid| processor_time(*pid)).sum()
 }
 
@@ -221,12 +228,12 @@ fn total(pids: &[u32]) -> Outcome<Duration> {
 #[derive(Debug, Clone, Copy)]
 struct Case {
     mode: Mode,
-    each: usize,
+    per_process: usize,
 }
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, {PROCESSES} × {} listeners", self.mode, self.each)
+        write!(f, "{}, {PROCESSES} × {} listeners", self.mode, self.per_process)
     }
 }
 
@@ -237,18 +244,18 @@ impl fmt::Display for Case {
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let mut sides = Vec::new();
     for name in &line.sides {
-        match Side::start(*name).await {
+        match Deployment::start(*name).await {
             Ok(side) => sides.push(side),
-            Err(failure) if matches!(name, Name::Redis | Name::Nats) => {
-                figures::left_out(format!("{name}, because {failure}"));
+            Err(failure) if matches!(name, System::Redis | System::Nats) => {
+                figures::skipped(format!("{name}, because {failure}"));
             }
             Err(failure) => return Err(failure),
         }
     }
     let (mut table, mut failed, mut number) = (Table::default(), 0, 0);
     for mode in &line.modes {
-        for each in &line.listeners {
-            let case = Case { mode: *mode, each: *each };
+        for per_process in &line.listeners {
+            let case = Case { mode: *mode, per_process: *per_process };
             for _ in 0..line.rounds {
                 for side in &sides {
                     number += 1;
@@ -261,5 +268,5 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         }
     }
     table.print();
-    Ok(figures::exit(failed))
+    Ok(figures::exit_code(failed))
 }

@@ -26,8 +26,8 @@ pub(super) struct NatsCluster {
 
 /// Finds the program that `QUORATE_NATS_SERVER` names, or `nats-server`.
 pub(super) fn program() -> Outcome<PathBuf> {
-    let found = find("QUORATE_NATS_SERVER", "nats-server");
-    found.ok_or_else(|| Failure::new("nats-server is not installed"))
+    let path = find("QUORATE_NATS_SERVER", "nats-server");
+    path.ok_or_else(|| Failure::new("nats-server is not installed"))
 }
 
 impl NatsCluster {
@@ -44,8 +44,8 @@ impl NatsCluster {
         let clients = free_addresses(count)?;
         let routes = free_addresses(count)?;
         let mut processes = Vec::new();
-        for (place, (client, route)) in clients.iter().zip(&routes).enumerate() {
-            let name = format!("nats{}", place + 1);
+        for (index, (client, route)) in clients.iter().zip(&routes).enumerate() {
+            let name = format!("nats{}", index + 1);
             let config = folder.path().join(format!("{name}.conf"));
             std::fs::write(&config, configuration(&name, *client, *route, &routes))?;
             let mut command = Command::new(program);
@@ -57,7 +57,7 @@ impl NatsCluster {
                 Ok(TcpStream::connect(client).await?)
             })
             .await
-            .map_err(|failure| Failure::new(format!("{failure}; {}", process.log_end())))?;
+            .map_err(|failure| Failure::new(format!("{failure}; {}", process.log_tail())))?;
         }
         Ok(Self { clients, processes, _folder: folder })
     }

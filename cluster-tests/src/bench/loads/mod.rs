@@ -28,14 +28,14 @@ use crate::harness::table::Table;
 const FILES_MAX: u64 = 1_024;
 /// How many this program needs.
 #[cfg(unix)]
-const FILES: u64 = 4_096;
+const FILES_NEEDED: u64 = 4_096;
 /// What a node may hold for one client beside the data: a reply of `resp.output_max` and a request of `resp.request_max`, as
 /// they are by default.
-const CLIENT_MAX: u64 = (256 + 64) << 20;
+const CLIENT_BYTES_MAX: u64 = (256 + 64) << 20;
 /// How long servers may come to rest between two loads.
-const PAUSE: Duration = Duration::from_secs(2);
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// What a node says when a session ends that it did not end itself.
-const SESSION_ENDS: [&str; 2] =
+const SESSION_LOSS_LOGS: [&str; 2] =
     ["ending a session that was silent", "this node's session has ended"];
 
 /// The command line.
@@ -57,17 +57,17 @@ pub struct Line {
 
 /// What one load did to a server.
 #[derive(Debug)]
-struct Shown {
+struct LoadResult {
     /// How long it took.
     time: Duration,
     /// How long other clients waited, in order of length; those of the place that was worst.
     delays: Vec<Duration>,
     /// The most memory of each process beyond what it held before and after.
-    beyond: Vec<u64>,
+    transient: Vec<u64>,
     /// The most memory of each process.
     peaks: Vec<u64>,
     /// What came of the load.
-    told: String,
+    summary: String,
     faults: Vec<String>,
 }
 
@@ -79,9 +79,9 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     #[cfg(unix)]
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     #[cfg(unix)]
-    if current.is_some_and(|current| current < FILES) {
-        setrlimit(Resource::Nofile, Rlimit { current: Some(FILES), maximum })
-            .map_err(|error| Failure::new(format!("cannot open {FILES} files: {error}")))?;
+    if current.is_some_and(|current| current < FILES_NEEDED) {
+        setrlimit(Resource::Nofile, Rlimit { current: Some(FILES_NEEDED), maximum })
+            .map_err(|error| Failure::new(format!("cannot open {FILES_NEEDED} files: {error}")))?;
     }
     let cluster = Cluster::start_with(line.nodes, |_, options, _| {
         options.files_max = Some(FILES_MAX);
@@ -93,12 +93,12 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
             let address =
                 free_addresses(1)?.first().copied().ok_or_else(|| Failure::new("no port"))?;
             // The same limit of a reply as ours, or a transaction would take all memory there is.
-            let more = ["--client-output-buffer-limit", "normal 268435456 0 0"];
+            let args = ["--client-output-buffer-limit", "normal 268435456 0 0"];
             let program = command(&program, Some(FILES_MAX), None);
-            Some(RedisServer::start_command(program, address, &more).await?)
+            Some(RedisServer::start_command(program, address, &args).await?)
         }
         None => {
-            figures::left_out("redis-server, because there is none");
+            figures::skipped("redis-server, because there is none");
             None
         }
     };
@@ -110,55 +110,55 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
             continue;
         }
         if let Some(redis) = &redis {
-            let shown = measure(load, line.count, &[redis.address], None, &[redis.pid()]).await?;
-            tell(&mut table, &name, "redis-server", &shown);
+            let result = measure(load, line.count, &[redis.address], None, &[redis.pid()]).await?;
+            report(&mut table, &name, "redis-server", &result);
         }
-        let mut shown = beside_cluster(load, line, &cluster).await?;
-        let slowest = shown.delays.last().copied().unwrap_or_default();
-        if line.slowest_max.is_some_and(|most| slowest > Duration::from_millis(most)) {
-            shown.faults.push(format!("a GET took {}", text(slowest)));
+        let mut result = measure_cluster(load, line, &cluster).await?;
+        let slowest = result.delays.last().copied().unwrap_or_default();
+        if line.slowest_max.is_some_and(|max| slowest > Duration::from_millis(max)) {
+            result.faults.push(format!("a GET took {}", text(slowest)));
         }
-        tell(&mut table, &name, "quorate", &shown);
-        failures += shown.faults.len();
-        shown.faults.iter().for_each(|fault| figures::note(format!("FAILED: {name}: {fault}")));
+        report(&mut table, &name, "quorate", &result);
+        failures += result.faults.len();
+        result.faults.iter().for_each(|fault| figures::note(format!("FAILED: {name}: {fault}")));
     }
     table.print();
-    Ok(figures::exit(failures))
+    Ok(figures::exit_code(failures))
 }
 
-fn tell(table: &mut Table, name: &str, side: &str, shown: &Shown) {
-    figures::note(format!("{name}, {side}: {}", shown.told));
-    table.add_times(&format!("{name}: another client's GET"), side, shown.delays.clone());
-    table.add(&format!("{name}: ms"), side, shown.time.as_secs_f64() * 1e3);
-    let most = shown.peaks.iter().max().copied().unwrap_or_default() >> 20;
-    table.add(&format!("{name}: MiB at most"), side, most as f64);
+fn report(table: &mut Table, name: &str, side: &str, result: &LoadResult) {
+    figures::note(format!("{name}, {side}: {}", result.summary));
+    table.add_times(&format!("{name}: another client's GET"), side, result.delays.clone());
+    table.add(&format!("{name}: ms"), side, result.time.as_secs_f64() * 1e3);
+    let max = result.peaks.iter().max().copied().unwrap_or_default() >> 20;
+    table.add(&format!("{name}: MiB at most"), side, max as f64);
 }
 
 /// Puts the load on the leader, which has most to lose by it, and looks at what must not happen to the cluster.
-async fn beside_cluster(load: Load, line: &Line, cluster: &Cluster) -> Outcome<Shown> {
+async fn measure_cluster(load: Load, line: &Line, cluster: &Cluster) -> Outcome<LoadResult> {
     let leader = cluster.leader().await?;
     let mut addresses = cluster.resp();
     addresses.swap(0, leader);
     let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.process.pid()).collect();
     let (before, ended) = (term(cluster).await?, ended_sessions(cluster));
     let http = cluster.nodes.get(leader).map(|node| node.http);
-    let mut shown = measure(load, line.count, &addresses, http, &pids).await?;
+    let mut result = measure(load, line.count, &addresses, http, &pids).await?;
     let (after, ended) = (term(cluster).await?, ended_sessions(cluster) - ended);
     if after != before {
-        shown.faults.push(format!("term {before} became {after}"));
+        result.faults.push(format!("term {before} became {after}"));
     }
     if ended > 0 {
-        shown.faults.push(format!("{ended} times a node told of a session that ended"));
+        result.faults.push(format!("{ended} times a node told of a session that ended"));
     }
-    for (node, beyond) in shown.beyond.iter().enumerate() {
-        if *beyond > CLIENT_MAX {
-            let (node, beyond, most) = (node + 1, beyond >> 20, CLIENT_MAX >> 20);
-            shown
+    for (node, transient) in result.transient.iter().enumerate() {
+        if *transient > CLIENT_BYTES_MAX {
+            let (node, transient, max) = (node + 1, transient >> 20, CLIENT_BYTES_MAX >> 20);
+            result
                 .faults
-                .push(format!("n{node} held {beyond} MiB more than its data, {most} allowed"));
+                .push(format!("n{node} held {transient} MiB more than its data, {max} allowed"));
         }
     }
-    Ok(shown)
+    Ok(result)
 }
 
 /// Puts the load on the first address, and reads at all of them meanwhile.
@@ -168,11 +168,11 @@ async fn measure(
     addresses: &[SocketAddr],
     http: Option<SocketAddr>,
     pids: &[u32],
-) -> Outcome<Shown> {
+) -> Outcome<LoadResult> {
     let Some(first) = addresses.first().copied() else { return Err(Failure::new("no server")) };
     load.prepare(first, count).await?;
     let requests = load.requests(count);
-    sleep(PAUSE).await;
+    sleep(SETTLE_TIME).await;
     let memory = || pids.iter().map(|pid| resident(*pid)).collect::<Outcome<Vec<u64>>>();
     let before = memory()?;
     for pid in pids {
@@ -180,27 +180,28 @@ async fn measure(
     }
     let probes = addresses.iter().copied().map(Probe::start).collect::<Outcome<Vec<_>>>()?;
     let start = Instant::now();
-    let told = load.run(first, http, requests).await;
+    let summary = load.run(first, http, requests).await;
     let time = start.elapsed();
     // What is freed in the background is a part of the load.
-    sleep(PAUSE).await;
+    sleep(SETTLE_TIME).await;
     let mut worst = Vec::new();
     for probe in probes {
-        let delays = tokio::task::spawn_blocking(|| probe.end()).await;
+        let delays = tokio::task::spawn_blocking(|| probe.finish()).await;
         let delays = delays.map_err(|error| Failure::new(error.to_string()))??;
         if worst.last() <= delays.last() {
             worst = delays;
         }
     }
     let peaks = pids.iter().map(|pid| resident_peak(*pid)).collect::<Outcome<Vec<u64>>>()?;
-    let stays = before.into_iter().zip(memory()?).map(|(before, after)| before.max(after));
-    let beyond = peaks.iter().zip(stays).map(|(peak, stays)| peak.saturating_sub(stays)).collect();
+    let baseline = before.into_iter().zip(memory()?).map(|(before, after)| before.max(after));
+    let transient =
+        peaks.iter().zip(baseline).map(|(peak, baseline)| peak.saturating_sub(baseline)).collect();
     let mut faults = Vec::new();
-    let told = told.unwrap_or_else(|failure| {
+    let summary = summary.unwrap_or_else(|failure| {
         faults.push(failure.to_string());
         "FAILED".to_owned()
     });
-    Ok(Shown { time, delays: worst, beyond, peaks, told, faults })
+    Ok(LoadResult { time, delays: worst, transient, peaks, summary, faults })
 }
 
 /// The term, asked of each node by HTTP, which must answer whatever clients do.
@@ -221,6 +222,6 @@ async fn term(cluster: &Cluster) -> Outcome<u64> {
 /// How often nodes have logged the end of a session that its node did not close.
 fn ended_sessions(cluster: &Cluster) -> usize {
     let logs = cluster.nodes.iter().map(|node| node.process.log());
-    let ends = |line: &str| SESSION_ENDS.iter().any(|words| line.contains(words));
+    let ends = |line: &str| SESSION_LOSS_LOGS.iter().any(|words| line.contains(words));
     logs.map(|log| log.lines().filter(|line| ends(line)).count()).sum()
 }

@@ -17,9 +17,9 @@ use crate::harness::failure::{Failure, Outcome};
 /// The key that is read.
 pub(super) const KEY: &str = "probe";
 /// How long to wait between two reads.
-const PAUSE: Duration = Duration::from_millis(1);
+const READ_INTERVAL: Duration = Duration::from_millis(1);
 /// How long a read may take before the server counts as stuck.
-const PATIENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client at work.
 #[derive(Debug)]
@@ -34,11 +34,11 @@ impl Probe {
     pub(super) fn start(address: SocketAddr) -> Outcome<Self> {
         let mut stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(READ_TIMEOUT))?;
         let (stop, stopped) = sync_channel(0);
         let thread = std::thread::spawn(move || {
             let mut delays = Vec::new();
-            while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
+            while stopped.recv_timeout(READ_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let sent = Instant::now();
                 read(&mut stream)?;
                 delays.push(sent.elapsed());
@@ -49,7 +49,7 @@ impl Probe {
     }
 
     /// Gives how long each read took, in order of length.
-    pub(super) fn end(self) -> Outcome<Vec<Duration>> {
+    pub(super) fn finish(self) -> Outcome<Vec<Duration>> {
         drop(self.stop);
         let ended = self.thread.join().map_err(|_| Failure::new("a reader panicked"))?;
         let mut delays = ended.map_err(|failure| failure.during("reading beside the load"))?;

@@ -17,13 +17,13 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::http_get;
 
 /// How long a load may take.
-const PATIENCE: Duration = Duration::from_secs(300);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// How many elements a request adds.
-const BATCH: usize = 1_000;
+const BATCH_LEN: usize = 1_000;
 /// What the last reply is, behind those of the load.
-const LAST: &[u8] = b"that was the load";
+const END_MARKER: &[u8] = b"that was the load";
 /// The value that a transaction reads again and again.
-const LARGE: usize = 15_000_000;
+const LARGE_VALUE_LEN: usize = 15_000_000;
 /// How often.
 const READS: usize = 1_000;
 /// How many clients come at once.
@@ -40,13 +40,13 @@ pub(super) enum Load {
     HashReply,
     HashUnlinked,
     Flush,
-    SetsUnited,
-    SetsIntersected,
+    SetUnion,
+    SetIntersection,
     SetPopped,
     ListPopped,
-    SetOfOneRequest,
-    HashOfOneRequest,
-    ListOfOneRequest,
+    HugeSadd,
+    HugeHset,
+    HugeRpush,
     KeysDeleted,
     Transaction,
     Clients,
@@ -63,13 +63,13 @@ impl Load {
         Self::HashReply,
         Self::HashUnlinked,
         Self::Flush,
-        Self::SetsUnited,
-        Self::SetsIntersected,
+        Self::SetUnion,
+        Self::SetIntersection,
         Self::SetPopped,
         Self::ListPopped,
-        Self::SetOfOneRequest,
-        Self::HashOfOneRequest,
-        Self::ListOfOneRequest,
+        Self::HugeSadd,
+        Self::HugeHset,
+        Self::HugeRpush,
         Self::KeysDeleted,
         Self::Transaction,
         Self::Clients,
@@ -86,13 +86,13 @@ impl Load {
             Self::HashReply => format!("HGETALL of {count}"),
             Self::HashUnlinked => format!("UNLINK of a hash of {count}"),
             Self::Flush => format!("FLUSHALL of a set of {count}"),
-            Self::SetsUnited => format!("SUNIONSTORE of {count}"),
-            Self::SetsIntersected => format!("SINTERSTORE of {count}"),
+            Self::SetUnion => format!("SUNIONSTORE of {count}"),
+            Self::SetIntersection => format!("SINTERSTORE of {count}"),
             Self::SetPopped => format!("SPOP of {}", count / 2),
             Self::ListPopped => format!("LPOP of {}", count / 2),
-            Self::SetOfOneRequest => format!("one SADD of {count}"),
-            Self::HashOfOneRequest => format!("one HSET of {count}"),
-            Self::ListOfOneRequest => format!("one RPUSH of {count}"),
+            Self::HugeSadd => format!("one SADD of {count}"),
+            Self::HugeHset => format!("one HSET of {count}"),
+            Self::HugeRpush => format!("one RPUSH of {count}"),
             Self::KeysDeleted => format!("one DEL of {count}"),
             Self::Transaction => format!("EXEC with {READS} GETs of 15 MB"),
             Self::Clients => format!("{CLIENTS} clients at once"),
@@ -102,14 +102,13 @@ impl Load {
     /// Sends what must be there before the load.
     pub(super) async fn prepare(self, address: SocketAddr, count: usize) -> Outcome {
         let mut request = encode(&[b"SET", KEY.as_bytes(), b"a small value"]);
-        if matches!(self, Self::Flush | Self::SetsUnited | Self::SetsIntersected | Self::SetPopped)
-        {
-            request.extend(growth(b"SADD", b"set", count));
+        if matches!(self, Self::Flush | Self::SetUnion | Self::SetIntersection | Self::SetPopped) {
+            request.extend(fill_requests(b"SADD", b"set", count));
             request.extend(encode(&[b"SADD", b"few", b"element:1", b"element:2", b"other"]));
         } else if self == Self::ListPopped {
-            request.extend(growth(b"RPUSH", b"list", count));
+            request.extend(fill_requests(b"RPUSH", b"list", count));
         } else if self == Self::Transaction {
-            request.extend(encode(&[b"SET", b"large", "v".repeat(LARGE).as_bytes()]));
+            request.extend(encode(&[b"SET", b"large", "v".repeat(LARGE_VALUE_LEN).as_bytes()]));
         }
         exchange(address, request).await.map(drop)
     }
@@ -118,15 +117,15 @@ impl Load {
     pub(super) fn requests(self, count: usize) -> Vec<u8> {
         match self {
             Self::Pings => encode(&[b"PING"]).repeat(count),
-            Self::SetGrows => growth(b"SADD", b"set", count),
+            Self::SetGrows => fill_requests(b"SADD", b"set", count),
             Self::SetReply => encode(&[b"SMEMBERS", b"set"]),
             Self::SetDeleted => encode(&[b"DEL", b"set"]),
-            Self::HashGrows => growth(b"HSET", b"hash", count),
+            Self::HashGrows => fill_requests(b"HSET", b"hash", count),
             Self::HashReply => encode(&[b"HGETALL", b"hash"]),
             Self::HashUnlinked => encode(&[b"UNLINK", b"hash"]),
             Self::Flush => encode(&[b"FLUSHALL"]),
-            Self::SetsUnited => encode(&[b"SUNIONSTORE", b"stored", b"set", b"few"]),
-            Self::SetsIntersected => encode(&[b"SINTERSTORE", b"stored", b"set", b"stored"]),
+            Self::SetUnion => encode(&[b"SUNIONSTORE", b"stored", b"set", b"few"]),
+            Self::SetIntersection => encode(&[b"SINTERSTORE", b"stored", b"set", b"stored"]),
             Self::SetPopped => {
                 let half = (count / 2).to_string();
                 [encode(&[b"SPOP", b"set", half.as_bytes()]), encode(&[b"FLUSHALL"])].concat()
@@ -135,9 +134,9 @@ impl Load {
                 let half = (count / 2).to_string();
                 [encode(&[b"LPOP", b"list", half.as_bytes()]), encode(&[b"FLUSHALL"])].concat()
             }
-            Self::SetOfOneRequest => elements(&[b"SADD", b"set"], 0..count, false),
-            Self::HashOfOneRequest => elements(&[b"HSET", b"hash"], 0..count, true),
-            Self::ListOfOneRequest => elements(&[b"RPUSH", b"list"], 0..count, false),
+            Self::HugeSadd => elements(&[b"SADD", b"set"], 0..count, false),
+            Self::HugeHset => elements(&[b"HSET", b"hash"], 0..count, true),
+            Self::HugeRpush => elements(&[b"RPUSH", b"list"], 0..count, false),
             Self::KeysDeleted => elements(&[b"DEL", b"set", b"hash", b"list"], 0..count, false),
             Self::Transaction => {
                 let reads = encode(&[b"GET", b"large"]).repeat(READS);
@@ -155,7 +154,7 @@ impl Load {
         requests: Vec<u8>,
     ) -> Outcome<String> {
         if self == Self::Clients {
-            crowd(address, http).await
+            connect_many(address, http).await
         } else {
             exchange(address, requests).await
         }
@@ -163,9 +162,9 @@ impl Load {
 }
 
 /// Requests that fill a collection.
-fn growth(command: &[u8], key: &[u8], count: usize) -> Vec<u8> {
+fn fill_requests(command: &[u8], key: &[u8], count: usize) -> Vec<u8> {
     let has_values = command == b"HSET";
-    let batches = (0..count).step_by(BATCH).map(|first| first..count.min(first + BATCH));
+    let batches = (0..count).step_by(BATCH_LEN).map(|first| first..count.min(first + BATCH_LEN));
     batches.flat_map(|batch| elements(&[command, key], batch, has_values)).collect()
 }
 
@@ -184,7 +183,7 @@ fn elements(words: &[&[u8]], numbers: Range<usize>, has_values: bool) -> Vec<u8>
 
 /// Sends requests and takes all replies; tells how much came.
 async fn exchange(address: SocketAddr, mut requests: Vec<u8>) -> Outcome<String> {
-    requests.extend(encode(&[b"ECHO", LAST]));
+    requests.extend(encode(&[b"ECHO", END_MARKER]));
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let (mut reader, mut writer) = stream.into_split();
@@ -193,7 +192,7 @@ async fn exchange(address: SocketAddr, mut requests: Vec<u8>) -> Outcome<String>
         drop(writer.write_all(&requests).await);
         writer
     });
-    let last = [LAST, b"\r\n"].concat();
+    let last = [END_MARKER, b"\r\n"].concat();
     let reading = async {
         let (mut buffer, mut end, mut size) = (vec![0; 1 << 20], Vec::new(), 0);
         while !end.ends_with(&last) {
@@ -202,27 +201,28 @@ async fn exchange(address: SocketAddr, mut requests: Vec<u8>) -> Outcome<String>
                 return format!("closed after {} MB", size / 1_000_000);
             }
             size += count;
-            let came = buffer.get(..count).unwrap_or_default();
-            end.extend_from_slice(came.get(count.saturating_sub(last.len())..).unwrap_or(came));
+            let chunk = buffer.get(..count).unwrap_or_default();
+            end.extend_from_slice(chunk.get(count.saturating_sub(last.len())..).unwrap_or(chunk));
             end.drain(..end.len().saturating_sub(last.len()));
         }
         format!("{} MB of replies", size / 1_000_000)
     };
-    let told = timeout(PATIENCE, reading).await;
-    let told = told.map_err(|_| Failure::new(format!("no end of the load within {PATIENCE:?}")))?;
+    let summary = timeout(LOAD_TIMEOUT, reading).await;
+    let summary =
+        summary.map_err(|_| Failure::new(format!("no end of the load within {LOAD_TIMEOUT:?}")))?;
     drop(writing.await);
-    Ok(told)
+    Ok(summary)
 }
 
 /// Lets many clients in, all at once; each must be served or told that there are too many, and the server's health must be told
 /// while they are there.
-async fn crowd(address: SocketAddr, http: Option<SocketAddr>) -> Outcome<String> {
-    let (mut inside, mut refused) = (Vec::new(), 0);
+async fn connect_many(address: SocketAddr, http: Option<SocketAddr>) -> Outcome<String> {
+    let (mut accepted, mut refused) = (Vec::new(), 0);
     for number in 0..CLIENTS {
         let mut client = Client::connect(address).await?;
         client.send(&encode(&[b"PING"])).await?;
         match client.next(crate::harness::client::REPLY_DEADLINE).await? {
-            Arrival::Reply(reply) if reply.error_text().is_none() => inside.push(client),
+            Arrival::Reply(reply) if reply.error_text().is_none() => accepted.push(client),
             Arrival::Reply(reply) if reply.to_string().contains("max number of clients") => {
                 refused += 1;
             }
@@ -234,5 +234,5 @@ async fn crowd(address: SocketAddr, http: Option<SocketAddr>) -> Outcome<String>
     if let Some(http) = http {
         http_get(http, "/healthz").await?;
     }
-    Ok(format!("{} served, {refused} refused", inside.len()))
+    Ok(format!("{} served, {refused} refused", accepted.len()))
 }

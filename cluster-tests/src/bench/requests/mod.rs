@@ -3,10 +3,10 @@
 //! Owns: the cluster of three (this program with a node inside, a program with the responders, a `quorate serve`), the order
 //! of the rounds, the figures. Does not own: how a request is made. Invariant: what is compared takes turns in one run.
 
-mod gone;
 mod measure;
-mod pair;
+mod over_pubsub;
 pub(crate) mod peer;
+mod responder_death;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,8 +20,8 @@ use quorate::pubsub::RequestError;
 use quorate::{Config, Node};
 use tokio::time::Instant;
 
-use self::measure::{Plan, Way, measure};
-use self::pair::Asker;
+use self::measure::{Plan, RequestMethod, measure};
+use self::over_pubsub::Requester;
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
 use crate::harness::process::{
@@ -53,12 +53,12 @@ pub struct Line {
 }
 
 /// Gives the channel with a number.
-fn name(prefix: &str, number: usize) -> String {
+fn channel_name(prefix: &str, number: usize) -> String {
     format!("{prefix}:{number}")
 }
 
 /// Gives an order to the program called `name`.
-async fn order(node: &Node, name: &str, text: &str) -> Outcome<String> {
+async fn control(node: &Node, name: &str, text: &str) -> Outcome<String> {
     let reply = node.request(name.as_bytes(), text.to_owned().into(), FORM_DEADLINE).await;
     let reply = reply.map_err(|error| Failure::new(error.to_string()).during(text))?;
     let reply = String::from_utf8_lossy(&reply).into_owned();
@@ -70,8 +70,9 @@ async fn respond(node: &Node, program: &Served, name: &str, redis: Option<Socket
     let redis = redis.map(|address| address.to_string()).unwrap_or_default();
     let reply = program.client().await?.ask(&format!("RESPOND {name} {redis}")).await?;
     ensure(reply.error_text().is_none(), || reply.to_string())?;
-    let obeys = wait_for(name, FORM_DEADLINE, async || order(node, name, "held").await.map(drop));
-    obeys.await.map_err(|failure| failure.during(program.process.log_end()))
+    let reachable =
+        wait_for(name, FORM_DEADLINE, async || control(node, name, "held").await.map(drop));
+    reachable.await.map_err(|failure| failure.during(program.process.log_tail()))
 }
 
 /// Runs everything and prints what it has shown.
@@ -81,84 +82,85 @@ async fn respond(node: &Node, program: &Served, name: &str, redis: Option<Socket
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let mut failures = 0;
     let cluster = Cluster::start(1).await?;
-    let node = cluster.join_inside(Config::default()).await?;
+    let node = cluster.join_in_process(Config::default()).await?;
     let redis = match redis_server() {
         Some(program) => Some(RedisServer::start(&program).await?),
         None => {
-            figures::left_out("requests over redis-server, because there is none");
+            figures::skipped("requests over redis-server, because there is none");
             None
         }
     };
     let address = redis.as_ref().map(|server| server.address);
     let program = cluster.join_embedded("peer").await?;
     respond(&node, &program, "peer", address).await?;
-    let mut ways = BTreeMap::from([("native", Way::Native(node.clone()))]);
+    let mut methods = BTreeMap::from([("native", RequestMethod::Native(node.clone()))]);
     let others = [("port", cluster.resp().first().copied()), ("redis", address)];
-    for (place, address) in others {
+    for (label, address) in others {
         if let Some(address) = address {
-            let asker = Arc::new(Asker::connect(address).await?);
-            ways.insert(place, Way::Pair(asker, Arc::new(AtomicU64::new(0))));
+            let requester = Arc::new(Requester::connect(address).await?);
+            methods.insert(label, RequestMethod::PubSub(requester, Arc::new(AtomicU64::new(0))));
         }
     }
     let mut table = Table::default();
-    failures += figures::failed("times", times(line, &node, &ways, &mut table).await);
-    failures += figures::failed("nobody", nobody(line, &node, &mut table).await);
+    failures += figures::failed("times", time_requests(line, &node, &methods, &mut table).await);
+    failures += figures::failed("nobody", time_no_responder(line, &node, &mut table).await);
     drop(program);
-    drop(ways);
-    let kills = gone::kills(line.kills, &node, &cluster).await;
+    drop(methods);
+    let kills = responder_death::kills(line.kills, &node, &cluster).await;
     node.leave().await;
     drop(cluster);
-    let leader_kills = gone::leader_kills(line.leader_kills).await;
+    let leader_kills = responder_death::leader_kills(line.leader_kills).await;
     for (name, rounds) in
         [("a killed responder", kills), ("a killed responder that led", leader_kills)]
     {
         failures += rounds.failed;
-        let times = rounds.passed.iter().map(|kill| kill.told).collect();
+        let times = rounds.passed.iter().map(|kill| kill.detected_in).collect();
         table.add_times(&format!("error for {name}"), "native", times);
     }
     table.print();
-    Ok(figures::exit(failures))
+    Ok(figures::exit_code(failures))
 }
 
 /// All kinds of requests in turns.
-async fn times(
+async fn time_requests(
     line: &Line,
     node: &Node,
-    ways: &BTreeMap<&'static str, Way>,
+    methods: &BTreeMap<&'static str, RequestMethod>,
     table: &mut Table,
 ) -> Outcome {
     let mut all: BTreeMap<(bool, usize, &str), Vec<Duration>> = BTreeMap::new();
     for round in 0..line.rounds {
-        for (is_fresh, at_once) in [(false, 1), (true, 1), (false, 64), (true, 64)] {
-            for (place, way) in ways {
-                let prefix = format!("{place}-{round}-{is_fresh}-{at_once}");
+        for (is_fresh, concurrency) in [(false, 1), (true, 1), (false, 64), (true, 64)] {
+            for (label, method) in methods {
+                let prefix = format!("{label}-{round}-{is_fresh}-{concurrency}");
                 let channels = if is_fresh { line.requests } else { 1 };
-                order(node, "peer", &format!("open {place} {prefix} {channels}")).await?;
+                control(node, "peer", &format!("open {label} {prefix} {channels}")).await?;
                 let (count, size) = (line.requests, line.size);
-                let plan = Plan { prefix, is_fresh, count, at_once, size };
-                let took = measure(way, &plan).await;
-                let took = took.map_err(|failure| failure.during(format!("{place}: {plan:?}")))?;
-                order(node, "peer", &format!("close {place} {} {channels}", plan.prefix)).await?;
-                all.entry((is_fresh, at_once, place)).or_default().extend(took);
+                let plan = Plan { prefix, is_fresh, count, concurrency, size };
+                let latencies = measure(method, &plan).await;
+                let latencies =
+                    latencies.map_err(|failure| failure.during(format!("{label}: {plan:?}")))?;
+                control(node, "peer", &format!("close {label} {} {channels}", plan.prefix)).await?;
+                all.entry((is_fresh, concurrency, label)).or_default().extend(latencies);
             }
         }
     }
     // The reference comes first.
-    for ((is_fresh, at_once, place), times) in all.into_iter().rev() {
+    for ((is_fresh, concurrency, label), times) in all.into_iter().rev() {
         let channel = if is_fresh { "a fresh channel each" } else { "one channel" };
-        table.add_times(&format!("{channel}, {at_once} at a time"), place, times);
+        table.add_times(&format!("{channel}, {concurrency} at a time"), label, times);
     }
     Ok(())
 }
 
 /// Requests to channels without a responder.
-async fn nobody(line: &Line, node: &Node, table: &mut Table) -> Outcome {
+async fn time_no_responder(line: &Line, node: &Node, table: &mut Table) -> Outcome {
     let mut times = Vec::new();
     for number in 0..line.nobody {
-        let begun = Instant::now();
-        let channel = name("nobody", number);
+        let start = Instant::now();
+        let channel = channel_name("nobody", number);
         let reply = node.request(channel.as_bytes(), "hi".into(), FORM_DEADLINE).await;
-        times.push(begun.elapsed());
+        times.push(start.elapsed());
         let text = || format!("a request that nobody responds to gives {reply:?}");
         ensure(reply == Err(RequestError::NoResponders), text)?;
     }

@@ -12,32 +12,36 @@ use quorate::pubsub::Responder;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::name;
-use super::pair::Echo;
+use super::channel_name;
+use super::over_pubsub::Echo;
 use crate::harness::failure::{Failure, Outcome};
 
 /// Starts to respond: by the Rust interface, at a Redis port of this node, and at the redis-server that the second word names.
 pub(crate) async fn start(node: &Node, words: &[Bytes]) -> Outcome<String> {
-    let told = |error: &dyn std::fmt::Display| Failure::new(error.to_string());
+    let to_failure = |error: &dyn std::fmt::Display| Failure::new(error.to_string());
     let config =
         resp::Config { listen: SocketAddr::from(([127, 0, 0, 1], 0)), ..resp::Config::default() };
-    let port = resp::Server::bind(node.clone(), config).await.map_err(|error| told(&error))?;
-    let mut pairs = BTreeMap::from([("port", Echo::connect(port.address()).await?)]);
+    let port =
+        resp::Server::bind(node.clone(), config).await.map_err(|error| to_failure(&error))?;
+    let mut redis_echoes = BTreeMap::from([("port", Echo::connect(port.address()).await?)]);
     if let Some(word) = words.get(1) {
-        let address =
-            String::from_utf8_lossy(word).parse::<SocketAddr>().map_err(|error| told(&error))?;
-        pairs.insert("redis", Echo::connect(address).await?);
+        let address = String::from_utf8_lossy(word)
+            .parse::<SocketAddr>()
+            .map_err(|error| to_failure(&error))?;
+        redis_echoes.insert("redis", Echo::connect(address).await?);
     }
-    let respond = |channel: &[u8]| node.respond(channel).map_err(|error| told(&error));
-    let orders = respond(words.first().ok_or_else(|| Failure::new("no name"))?)?;
+    let respond = |channel: &[u8]| node.respond(channel).map_err(|error| to_failure(&error));
+    let commands = respond(words.first().ok_or_else(|| Failure::new("no name"))?)?;
     let held = hold(respond(b"hold")?);
-    let mut peer = Peer { node: node.clone(), pairs, echoes: BTreeMap::new(), held };
+    let mut peer = Peer { node: node.clone(), redis_echoes, echoes: BTreeMap::new(), held };
     tokio::spawn(async move {
         let _port = port;
-        while let Some(order) = orders.next().await {
-            let text = String::from_utf8_lossy(order.payload()).into_owned();
-            let done = peer.follow(&text).await;
-            drop(order.reply(done.unwrap_or_else(|failure| format!("failed: {failure}")).into()));
+        while let Some(command) = commands.next().await {
+            let text = String::from_utf8_lossy(command.payload()).into_owned();
+            let result = peer.execute(&text).await;
+            drop(
+                command.reply(result.unwrap_or_else(|failure| format!("failed: {failure}")).into()),
+            );
         }
     });
     Ok(String::new())
@@ -58,22 +62,22 @@ fn hold(responder: Responder) -> watch::Receiver<usize> {
 
 struct Peer {
     node: Node,
-    pairs: BTreeMap<&'static str, Echo>,
+    redis_echoes: BTreeMap<&'static str, Echo>,
     echoes: BTreeMap<String, Vec<JoinHandle<()>>>,
     held: watch::Receiver<usize>,
 }
 
 impl Peer {
     /// Follows one order: `held`, or `open` or `close`, where, a prefix and a count.
-    async fn follow(&mut self, order: &str) -> Outcome<String> {
-        let words: Vec<&str> = order.split(' ').collect();
+    async fn execute(&mut self, command: &str) -> Outcome<String> {
+        let words: Vec<&str> = command.split(' ').collect();
         match words[..] {
             ["held"] => return Ok(self.held.borrow().to_string()),
-            [what, place, prefix, count] => {
+            [action, method, prefix, count] => {
                 let count = count.parse().map_err(|_| Failure::new("not a count"))?;
-                match (what, self.pairs.get(place)) {
-                    ("open", Some(pair)) => pair.listen(prefix, count).await?,
-                    ("close", Some(pair)) => pair.unlisten(prefix, count).await?,
+                match (action, self.redis_echoes.get(method)) {
+                    ("open", Some(echo)) => echo.listen(prefix, count).await?,
+                    ("close", Some(echo)) => echo.unlisten(prefix, count).await?,
                     ("open", None) => self.open(prefix, count)?,
                     _ => self.echoes.remove(prefix).into_iter().flatten().for_each(|t| t.abort()),
                 }
@@ -85,7 +89,7 @@ impl Peer {
 
     fn open(&mut self, prefix: &str, count: usize) -> Outcome {
         for number in 0..count {
-            let responder = self.node.respond(name(prefix, number).as_bytes());
+            let responder = self.node.respond(channel_name(prefix, number).as_bytes());
             let responder = responder.map_err(|error| Failure::new(error.to_string()))?;
             let echo = tokio::spawn(async move {
                 while let Some(request) = responder.next().await {

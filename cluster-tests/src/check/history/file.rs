@@ -15,7 +15,7 @@ use crate::harness::failure::{Failure, Outcome};
 /// # Errors
 /// When a line is not one of a history.
 pub fn parse(text: &str) -> Outcome<Vec<Line>> {
-    take(text.lines().map(Ok))
+    parse_lines(text.lines().map(Ok))
 }
 
 /// Reads a history from a file.
@@ -23,9 +23,10 @@ pub fn parse(text: &str) -> Outcome<Vec<Line>> {
 /// # Errors
 /// When it cannot be read, or a line is not one of a history.
 pub fn read(path: &Path) -> Outcome<Vec<Line>> {
-    let named = |failure: Failure| failure.during(path.display());
-    let file = File::open(path).map_err(|error| named(error.into()))?;
-    take(BufReader::new(file).lines().map(|line| line.map_err(Failure::from))).map_err(named)
+    let with_path = |failure: Failure| failure.during(path.display());
+    let file = File::open(path).map_err(|error| with_path(error.into()))?;
+    parse_lines(BufReader::new(file).lines().map(|line| line.map_err(Failure::from)))
+        .map_err(with_path)
 }
 
 /// Writes a history to a file.
@@ -46,7 +47,7 @@ pub(super) fn write_line(file: &mut impl Write, line: &Line) -> Outcome {
     Ok(writeln!(file, "{text}")?)
 }
 
-fn take<T: AsRef<str>>(texts: impl Iterator<Item = Outcome<T>>) -> Outcome<Vec<Line>> {
+fn parse_lines<T: AsRef<str>>(texts: impl Iterator<Item = Outcome<T>>) -> Outcome<Vec<Line>> {
     let mut lines = Vec::new();
     for (index, text) in texts.enumerate() {
         let text = text?;

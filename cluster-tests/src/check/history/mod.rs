@@ -12,10 +12,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::file::{parse, read, write};
-pub use self::recorder::{LINES_MAX, Pending, Recorder};
+pub use self::recorder::{LINES_MAX, PendingOperation, Recorder};
 
 /// How many characters of an outcome are printed.
-const OUTCOME_TOLD_MAX: usize = 400;
+const OUTCOME_CHARS_MAX: usize = 400;
 
 /// Nanoseconds since the run began.
 pub type Nanos = u64;
@@ -161,7 +161,7 @@ pub enum LossCause {
 /// What became of the attempt to install a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Installation {
+pub enum FaultOutcome {
     /// It is there.
     Installed,
     /// It is surely not there.
@@ -173,7 +173,7 @@ pub enum Installation {
 /// What happened to the process of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Happening {
+pub enum ProcessEvent {
     /// It was started.
     Started,
     /// It was killed, or the power of its machine was cut.
@@ -283,7 +283,7 @@ pub enum Line {
         /// What was done to whom.
         text: String,
         /// Whether it was there.
-        outcome: Installation,
+        outcome: FaultOutcome,
     },
     /// Something happened to the process of a node.
     Process {
@@ -292,7 +292,7 @@ pub enum Line {
         /// Which node.
         node: u8,
         /// What.
-        what: Happening,
+        what: ProcessEvent,
     },
     /// A node was seen to lead.
     Leader {
@@ -430,7 +430,7 @@ impl fmt::Display for Operation {
         let Self { client, node, key, call, invoked, returned, outcome, index } = self;
         write!(f, "{}..{} ", Seconds(*invoked), Seconds(*returned))?;
         let mut outcome = format!("{outcome:?}");
-        if let Some((end, _)) = outcome.char_indices().nth(OUTCOME_TOLD_MAX) {
+        if let Some((end, _)) = outcome.char_indices().nth(OUTCOME_CHARS_MAX) {
             outcome.truncate(end);
             outcome.push_str("...");
         }

@@ -24,11 +24,11 @@ pub struct Recorder(Arc<Mutex<State>>);
 struct State {
     lines: Vec<Line>,
     lines_max: usize,
-    left_out: u64,
+    dropped: u64,
     latest: Nanos,
     file: Option<BufWriter<File>>,
     /// Why the file is no longer written.
-    broken: Option<String>,
+    write_error: Option<String>,
 }
 
 impl Default for Recorder {
@@ -47,8 +47,8 @@ impl Recorder {
     /// Keeps at most `lines_max` lines in memory; what is beyond is counted, and goes to the file only.
     #[must_use]
     pub fn with_limit(lines_max: usize) -> Self {
-        let (lines, left_out, latest) = (Vec::new(), 0, 0);
-        let state = State { lines, lines_max, left_out, latest, file: None, broken: None };
+        let (lines, dropped, latest) = (Vec::new(), 0, 0);
+        let state = State { lines, lines_max, dropped, latest, file: None, write_error: None };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -74,7 +74,7 @@ impl Recorder {
         if state.lines.len() < state.lines_max {
             state.lines.push(line);
         } else {
-            state.left_out += 1;
+            state.dropped += 1;
         }
     }
 
@@ -93,20 +93,20 @@ impl Recorder {
         key: impl Into<String>,
         call: Call,
         now: Nanos,
-    ) -> Pending {
+    ) -> PendingOperation {
         self.advance(now);
         let outcome = Outcome::Unknown("the client was dropped".to_owned());
         let (invoked, returned, key) = (now, now, key.into());
         let operation =
             Operation { client, node, key, call, invoked, returned, outcome, index: None };
-        Pending { recorder: self.clone(), operation: Some(operation) }
+        PendingOperation { recorder: self.clone(), operation: Some(operation) }
     }
 
     /// Gives the lines so far, in the order in which they were taken down.
     #[must_use]
     pub fn lines(&self) -> Vec<Line> {
         let state = self.state();
-        let overflow = (state.left_out > 0).then_some(Line::Overflow { lines: state.left_out });
+        let overflow = (state.dropped > 0).then_some(Line::Overflow { lines: state.dropped });
         state.lines.iter().cloned().chain(overflow).collect()
     }
 
@@ -115,8 +115,8 @@ impl Recorder {
     pub fn take(&self) -> Vec<Line> {
         let mut state = self.state();
         let mut lines = std::mem::take(&mut state.lines);
-        let left_out = std::mem::take(&mut state.left_out);
-        lines.extend((left_out > 0).then_some(Line::Overflow { lines: left_out }));
+        let dropped = std::mem::take(&mut state.dropped);
+        lines.extend((dropped > 0).then_some(Line::Overflow { lines: dropped }));
         lines
     }
 
@@ -138,8 +138,8 @@ impl Recorder {
     /// When the file could not be written, now or before.
     pub fn flush(&self) -> failure::Outcome {
         let mut state = self.state();
-        if let Some(broken) = &state.broken {
-            return Err(failure::Failure::new(broken.clone()).during("history"));
+        if let Some(error) = &state.write_error {
+            return Err(failure::Failure::new(error.clone()).during("history"));
         }
         state.file.as_mut().map_or(Ok(()), BufWriter::flush)?;
         Ok(())
@@ -154,7 +154,7 @@ impl State {
     fn write(&mut self, line: &Line) {
         let Some(file) = &mut self.file else { return };
         if let Err(failure) = write_line(file, line) {
-            self.broken = Some(failure.to_string());
+            self.write_error = Some(failure.to_string());
             self.file = None;
         }
     }
@@ -162,12 +162,12 @@ impl State {
 
 /// An operation that was begun.
 #[derive(Debug)]
-pub struct Pending {
+pub struct PendingOperation {
     recorder: Recorder,
     operation: Option<Operation>,
 }
 
-impl Pending {
+impl PendingOperation {
     /// Takes down the operation with its outcome.
     pub fn complete(mut self, outcome: Outcome, index: Option<u64>, now: Nanos) {
         if let Some(operation) = self.operation.take() {
@@ -182,7 +182,7 @@ impl Pending {
     }
 }
 
-impl Drop for Pending {
+impl Drop for PendingOperation {
     fn drop(&mut self) {
         if let Some(mut operation) = self.operation.take() {
             operation.returned = operation.returned.max(self.recorder.state().latest);

@@ -24,9 +24,9 @@ fn one_of_each() -> Vec<Line> {
             until: Some(8),
             family: "halves".into(),
             text: String::new(),
-            outcome: Installation::Installed,
+            outcome: FaultOutcome::Installed,
         },
-        Line::Process { at, node, what: Happening::SessionEnded },
+        Line::Process { at, node, what: ProcessEvent::SessionEnded },
         Line::Leader { at, node: None, term: 4 },
         Line::Sample { at, node: 3, resident: 1, processor_ms: 2, log: Some(3), data: None },
         Line::Note { at, text: "x".to_owned() },
@@ -74,7 +74,7 @@ fn one_of_each() -> Vec<Line> {
 }
 
 #[test]
-fn what_is_written_is_read_back() {
+fn a_history_round_trips_through_a_file() {
     let folder = tempfile::tempdir().expect("folder");
     let path = folder.path().join("h.jsonl");
     let lines = one_of_each();
@@ -86,7 +86,7 @@ fn what_is_written_is_read_back() {
 }
 
 #[test]
-fn a_line_that_is_none_is_named() {
+fn a_parse_error_names_its_line() {
     let failure = parse("# a\n{\"type\":\"heard\"}").expect_err("refused").to_string();
     assert!(failure.starts_with("line 2: missing field"), "{failure}");
 }

@@ -10,7 +10,7 @@ const SPANS_MAX: usize = 512;
 /// How many latencies are told apart within a factor of ten.
 pub(super) const PER_DECADE: usize = 30;
 /// From 1 µs to 1,000 s.
-pub(super) const LATENCIES: usize = 9 * PER_DECADE;
+pub(super) const LATENCY_BINS: usize = 9 * PER_DECADE;
 
 /// What became of operations, in the order of all arrays here.
 pub(super) const OUTCOMES: [&str; 3] = ["ok", "failed", "unknown"];
@@ -19,22 +19,23 @@ pub(super) const OUTCOMES: [&str; 3] = ["ok", "failed", "unknown"];
 #[derive(Debug, Clone)]
 pub(super) struct Span {
     /// By outcome and latency, those that began in it.
-    pub(super) begun: Box<[[u32; LATENCIES]; 3]>,
+    pub(super) invoked: Box<[[u32; LATENCY_BINS]; 3]>,
     /// By outcome, those that ended in it.
     pub(super) ended: [u32; 3],
 }
 
 impl Span {
     fn new() -> Self {
-        Self { begun: Box::new([[0; LATENCIES]; 3]), ended: [0; 3] }
+        Self { invoked: Box::new([[0; LATENCY_BINS]; 3]), ended: [0; 3] }
     }
 
     fn add(&mut self, other: &Self) {
-        for (mine, theirs) in self.begun.iter_mut().flatten().zip(other.begun.iter().flatten()) {
-            *mine = mine.saturating_add(*theirs);
+        for (total, count) in self.invoked.iter_mut().flatten().zip(other.invoked.iter().flatten())
+        {
+            *total = total.saturating_add(*count);
         }
-        for (mine, theirs) in self.ended.iter_mut().zip(other.ended) {
-            *mine = mine.saturating_add(theirs);
+        for (total, count) in self.ended.iter_mut().zip(other.ended) {
+            *total = total.saturating_add(count);
         }
     }
 }
@@ -61,9 +62,9 @@ impl Bins {
             Outcome::Failed(_) => 1,
             Outcome::Unknown(_) => 2,
         };
-        let latency = place(operation.returned.saturating_sub(operation.invoked));
-        let begun = &mut self.span(operation.invoked).begun;
-        if let Some(count) = begun.get_mut(outcome).and_then(|counts| counts.get_mut(latency)) {
+        let latency = latency_bin(operation.returned.saturating_sub(operation.invoked));
+        let invoked = &mut self.span(operation.invoked).invoked;
+        if let Some(count) = invoked.get_mut(outcome).and_then(|counts| counts.get_mut(latency)) {
             *count = count.saturating_add(1);
         }
         if let Some(count) = self.span(operation.returned).ended.get_mut(outcome) {
@@ -80,7 +81,7 @@ impl Bins {
             if index < SPANS_MAX {
                 break index;
             }
-            self.halve();
+            self.merge_pairs();
         };
         if self.spans.len() <= index {
             self.spans.resize_with(index + 1, Span::new);
@@ -89,12 +90,12 @@ impl Bins {
         self.spans.get_mut(index.min(last)).expect("it was made above")
     }
 
-    fn halve(&mut self) {
+    fn merge_pairs(&mut self) {
         self.width *= 2;
         let pairs = self.spans.chunks(2).map(|pair| {
-            let mut one = Span::new();
-            pair.iter().for_each(|span| one.add(span));
-            one
+            let mut merged = Span::new();
+            pair.iter().for_each(|span| merged.add(span));
+            merged
         });
         self.spans = pairs.collect();
     }
@@ -115,47 +116,47 @@ impl Bins {
     }
 
     /// Adds up all spans: by outcome and latency.
-    pub(super) fn whole(&self) -> Span {
-        let mut whole = Span::new();
-        self.spans.iter().for_each(|span| whole.add(span));
-        whole
+    pub(super) fn total(&self) -> Span {
+        let mut total = Span::new();
+        self.spans.iter().for_each(|span| total.add(span));
+        total
     }
 }
 
 /// Gives the latency that the share `share` of `counts` does not exceed, in seconds, to the upper edge of its bin.
-pub(super) fn quantile(counts: &[u32; LATENCIES], share: f64) -> Option<f64> {
+pub(super) fn quantile(counts: &[u32; LATENCY_BINS], share: f64) -> Option<f64> {
     let total: u32 = counts.iter().fold(0, |sum, count| sum.saturating_add(*count));
     if total == 0 {
         return None;
     }
-    let wanted = (f64::from(total) * share).max(1.0);
+    let rank = (f64::from(total) * share).max(1.0);
     let mut seen = 0.0;
-    let place = counts.iter().position(|count| {
+    let bin = counts.iter().position(|count| {
         seen += f64::from(*count);
-        seen >= wanted - 1e-9
+        seen >= rank - 1e-9
     });
-    Some(edge(place.unwrap_or(LATENCIES - 1) + 1))
+    Some(edge(bin.unwrap_or(LATENCY_BINS - 1) + 1))
 }
 
 /// Gives where a latency is counted.
-fn place(latency: Nanos) -> usize {
+fn latency_bin(latency: Nanos) -> usize {
     let decades = (seconds(latency) / 1e-6).max(1.0).log10();
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         reason = "0 to some hundreds"
     )]
-    let place = (decades * PER_DECADE as f64 + 1e-9) as usize;
-    place.min(LATENCIES - 1)
+    let bin = (decades * PER_DECADE as f64 + 1e-9) as usize;
+    bin.min(LATENCY_BINS - 1)
 }
 
-fn decade(place: usize) -> f64 {
-    place as f64 / PER_DECADE as f64
+fn decade(bin: usize) -> f64 {
+    bin as f64 / PER_DECADE as f64
 }
 
 /// Gives the lower edge of a bin in seconds.
-pub(super) fn edge(place: usize) -> f64 {
-    1e-6 * 10f64.powf(decade(place))
+pub(super) fn edge(bin: usize) -> f64 {
+    1e-6 * 10f64.powf(decade(bin))
 }
 
 /// Turns nanoseconds into seconds.
@@ -187,10 +188,10 @@ mod tests {
         }
         assert_eq!(bins.totals, [8_000, 1_000, 1_000]);
         assert!((SPANS_MAX / 2..=SPANS_MAX).contains(&bins.spans().count()));
-        let whole = bins.whole();
-        assert_eq!(whole.ended, [8_000, 1_000, 1_000]);
-        let begun: Vec<u32> = whole.begun.iter().map(|counts| counts.iter().sum()).collect();
-        assert_eq!(begun, [8_000, 1_000, 1_000]);
+        let total = bins.total();
+        assert_eq!(total.ended, [8_000, 1_000, 1_000]);
+        let invoked: Vec<u32> = total.invoked.iter().map(|counts| counts.iter().sum()).collect();
+        assert_eq!(invoked, [8_000, 1_000, 1_000]);
         assert!(bins.width() * 512.0 >= 3_600.0);
     }
 
@@ -200,14 +201,14 @@ mod tests {
         for ms in 1..=1000 {
             bins.add(&operation(0, ms * 1_000_000, Outcome::Ok(Answer::None)));
         }
-        let whole = bins.whole();
-        for (share, wanted) in [(0.5, 0.5), (0.99, 0.99), (1.0, 1.0)] {
-            let found = quantile(&whole.begun[0], share).expect("there are some");
-            assert!((wanted * 0.99..=wanted * 1.09).contains(&found), "{share}: {found}");
+        let total = bins.total();
+        for (share, expected) in [(0.5, 0.5), (0.99, 0.99), (1.0, 1.0)] {
+            let actual = quantile(&total.invoked[0], share).expect("there are some");
+            assert!((expected * 0.99..=expected * 1.09).contains(&actual), "{share}: {actual}");
         }
-        assert_eq!(quantile(&whole.begun[1], 0.5), None);
-        assert_eq!(place(0), 0);
-        assert_eq!(place(Nanos::MAX), LATENCIES - 1);
-        assert!(edge(place(1_000_000)) <= 1e-3 && edge(place(1_000_000) + 1) > 1e-3);
+        assert_eq!(quantile(&total.invoked[1], 0.5), None);
+        assert_eq!(latency_bin(0), 0);
+        assert_eq!(latency_bin(Nanos::MAX), LATENCY_BINS - 1);
+        assert!(edge(latency_bin(1_000_000)) <= 1e-3 && edge(latency_bin(1_000_000) + 1) > 1e-3);
     }
 }

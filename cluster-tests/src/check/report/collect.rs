@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::bins::{Bins, seconds};
-use crate::check::history::{Call, Happening, Head, Installation, Line, Nanos, Outcome};
+use crate::check::history::{Call, FaultOutcome, Head, Line, Nanos, Outcome, ProcessEvent};
 
 /// A fault, once.
 #[derive(Debug, Clone)]
@@ -16,12 +16,12 @@ pub(super) struct Fault {
     pub(super) until: Option<f64>,
     pub(super) family: String,
     pub(super) text: String,
-    pub(super) outcome: Installation,
+    pub(super) outcome: FaultOutcome,
 }
 
 /// What a process held, at one time.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Held {
+pub(super) struct ResourceSample {
     pub(super) at: f64,
     pub(super) resident: u64,
     pub(super) processor_ms: u64,
@@ -31,7 +31,7 @@ pub(super) struct Held {
 
 /// Everything that a report is made of.
 #[derive(Debug, Default)]
-pub(super) struct Collected {
+pub(super) struct ReportData {
     pub(super) head: Option<Head>,
     pub(super) bins: Bins,
     /// By the kind of call and outcome.
@@ -39,13 +39,13 @@ pub(super) struct Collected {
     /// How often each reason was given, by outcome and text; at most so many texts.
     pub(super) reasons: BTreeMap<(&'static str, String), u64>,
     pub(super) faults: Vec<Fault>,
-    open: BTreeMap<(Nanos, String), usize>,
-    pub(super) happenings: Vec<(f64, u8, Happening)>,
+    fault_index: BTreeMap<(Nanos, String), usize>,
+    pub(super) events: Vec<(f64, u8, ProcessEvent)>,
     pub(super) leaders: Vec<(f64, Option<u8>, u64)>,
-    pub(super) held: BTreeMap<u8, Vec<Held>>,
+    pub(super) samples: BTreeMap<u8, Vec<ResourceSample>>,
     pub(super) notes: Vec<(f64, String)>,
     pub(super) nodes: BTreeSet<u8>,
-    pub(super) heard: u64,
+    pub(super) deliveries: u64,
     pub(super) losses: u64,
     pub(super) overflow: u64,
     /// The latest second that a line speaks of.
@@ -54,8 +54,8 @@ pub(super) struct Collected {
 
 const REASONS_MAX: usize = 30;
 
-impl Collected {
-    pub(super) fn of(lines: &[Line]) -> Self {
+impl ReportData {
+    pub(super) fn from_lines(lines: &[Line]) -> Self {
         let mut collected = Self::default();
         lines.iter().for_each(|line| collected.add(line));
         collected
@@ -70,28 +70,28 @@ impl Collected {
             }
             Line::Operation(operation) => {
                 self.bins.add(operation);
-                let counts = self.calls.entry(name(&operation.call)).or_default();
-                let (place, outcome, reason) = match &operation.outcome {
+                let counts = self.calls.entry(call_name(&operation.call)).or_default();
+                let (index, outcome, reason) = match &operation.outcome {
                     Outcome::Ok(_) => (0, "ok", None),
                     Outcome::Failed(text) => (1, "failed", Some(text)),
                     Outcome::Unknown(text) => (2, "unknown", Some(text)),
                 };
-                if let Some(count) = counts.get_mut(place) {
+                if let Some(count) = counts.get_mut(index) {
                     *count += 1;
                 }
                 if let Some(reason) = reason {
-                    self.reason(outcome, reason);
+                    self.count_reason(outcome, reason);
                 }
             }
-            Line::Heard { .. } => self.heard += 1,
+            Line::Heard { .. } => self.deliveries += 1,
             Line::Lost { .. } => self.losses += 1,
             Line::Subscribed { .. } | Line::Unsubscribed { .. } => {}
             Line::Fault { at, until, family, text, outcome } => {
-                self.fault(*at, *until, family, text, *outcome);
+                self.add_fault(*at, *until, family, text, *outcome);
             }
             Line::Process { at, node, what } => {
                 self.nodes.insert(*node);
-                self.happenings.push((seconds(*at), *node, *what));
+                self.events.push((seconds(*at), *node, *what));
             }
             Line::Leader { at, node, term } => {
                 self.nodes.extend(node);
@@ -99,15 +99,15 @@ impl Collected {
             }
             Line::Sample { at, node, resident, processor_ms, log, data } => {
                 let (resident, processor_ms, log, data) = (*resident, *processor_ms, *log, *data);
-                let held = Held { at: seconds(*at), resident, processor_ms, log, data };
-                self.held.entry(*node).or_default().push(held);
+                let sample = ResourceSample { at: seconds(*at), resident, processor_ms, log, data };
+                self.samples.entry(*node).or_default().push(sample);
             }
             Line::Note { at, text } => self.notes.push((seconds(*at), text.clone())),
             Line::Overflow { lines } => self.overflow += lines,
         }
     }
 
-    fn reason(&mut self, outcome: &'static str, text: &str) {
+    fn count_reason(&mut self, outcome: &'static str, text: &str) {
         // Numbers differ from case to case; what is left is the kind of reason.
         let text: String = text.chars().map(|c| if c.is_ascii_digit() { '#' } else { c }).collect();
         let is_full = self.reasons.len() >= REASONS_MAX;
@@ -120,16 +120,16 @@ impl Collected {
         *self.reasons.entry(key).or_default() += 1;
     }
 
-    fn fault(
+    fn add_fault(
         &mut self,
         at: Nanos,
         until: Option<Nanos>,
         family: &str,
         text: &str,
-        outcome: Installation,
+        outcome: FaultOutcome,
     ) {
         let key = (at, family.to_owned());
-        let known = self.open.get(&key).and_then(|place| self.faults.get_mut(*place));
+        let known = self.fault_index.get(&key).and_then(|index| self.faults.get_mut(*index));
         let until = until.map(seconds);
         if let Some(fault) = known.filter(|fault| until.is_some() && fault.until.is_none()) {
             fault.until = until;
@@ -139,7 +139,7 @@ impl Collected {
             }
             return;
         }
-        self.open.insert(key, self.faults.len());
+        self.fault_index.insert(key, self.faults.len());
         let (from, family, text) = (seconds(at), family.to_owned(), text.to_owned());
         self.faults.push(Fault { from, until, family, text, outcome });
     }
@@ -157,16 +157,16 @@ impl Collected {
 
     /// Puts everything that has a time in its order, as drawing needs it; recorders of several threads may mix it up.
     pub(super) fn sort(&mut self) {
-        self.happenings.sort_by(|one, other| one.0.total_cmp(&other.0));
-        self.leaders.sort_by(|one, other| one.0.total_cmp(&other.0));
-        self.notes.sort_by(|one, other| one.0.total_cmp(&other.0));
-        for held in self.held.values_mut() {
-            held.sort_by(|one, other| one.at.total_cmp(&other.at));
+        self.events.sort_by(|a, b| a.0.total_cmp(&b.0));
+        self.leaders.sort_by(|a, b| a.0.total_cmp(&b.0));
+        self.notes.sort_by(|a, b| a.0.total_cmp(&b.0));
+        for samples in self.samples.values_mut() {
+            samples.sort_by(|a, b| a.at.total_cmp(&b.at));
         }
     }
 }
 
-fn name(call: &Call) -> &'static str {
+fn call_name(call: &Call) -> &'static str {
     match call {
         Call::Read => "read",
         Call::Write(_) => "write",

@@ -3,21 +3,21 @@
 //! Owns: how runs are shown. Does not own: histories, verdicts. Invariant: a page holds no address to fetch anything from,
 //! and text that came from outside is text in it, whatever it says.
 
-mod about;
 mod bins;
 mod collect;
-mod held;
 mod latency;
 mod nodes;
 mod page;
 pub mod plot;
+mod resources;
+mod summary;
 mod timeline;
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
-pub use self::about::{About, Judgement, Shown};
-use self::collect::Collected;
+use self::collect::ReportData;
+pub use self::summary::{Judgement, ReportFinding, RunSummary};
 use crate::check;
 use crate::check::history;
 use crate::harness::failure::{Failure, Outcome};
@@ -49,12 +49,12 @@ pub struct Line {
 #[expect(clippy::print_stdout, reason = "a tool for a terminal")]
 pub fn run(line: &Line) -> Outcome {
     let title = line.title.clone().unwrap_or_else(|| line.history.display().to_string());
-    let mut about = About { title, command: line.command.clone(), ..About::default() };
+    let mut summary = RunSummary { title, command: line.command.clone(), ..RunSummary::default() };
     if line.check {
         let verdict = check::check(&history::read(&line.history)?, &check::Rules::default());
-        about = about.judged(&verdict);
+        summary = summary.with_verdict(&verdict);
     }
-    write_of_file(&line.output, &line.history, &about)?;
+    write_from_file(&line.output, &line.history, &summary)?;
     println!("{} shows {}", line.output.display(), line.history.display());
     Ok(())
 }
@@ -63,31 +63,31 @@ pub fn run(line: &Line) -> Outcome {
 ///
 /// # Errors
 /// When the history cannot be read or the report not be written.
-pub fn write_of_file(path: &Path, source: &Path, about: &About) -> Outcome {
-    let named = |failure: Failure| failure.during(source.display());
-    let file = std::fs::File::open(source).map_err(|error| named(error.into()))?;
-    let mut run = Collected::default();
+pub fn write_from_file(path: &Path, source: &Path, summary: &RunSummary) -> Outcome {
+    let with_path = |failure: Failure| failure.during(source.display());
+    let file = std::fs::File::open(source).map_err(|error| with_path(error.into()))?;
+    let mut run = ReportData::default();
     for text in BufReader::new(file).lines() {
-        history::parse(&text?).map_err(named)?.iter().for_each(|line| run.add(line));
+        history::parse(&text?).map_err(with_path)?.iter().for_each(|line| run.add(line));
     }
     run.sort();
-    Ok(std::fs::write(path, page::write(&run, about))?)
+    Ok(std::fs::write(path, page::render(&run, summary))?)
 }
 
 /// Writes the report of a run to a file.
 ///
 /// # Errors
 /// When it cannot be written.
-pub fn write(path: &Path, history: &[history::Line], about: &About) -> Outcome {
-    Ok(std::fs::write(path, html(history, about))?)
+pub fn write(path: &Path, history: &[history::Line], summary: &RunSummary) -> Outcome {
+    Ok(std::fs::write(path, html(history, summary))?)
 }
 
 /// Writes the report of a run as one page.
 #[must_use]
-pub fn html(history: &[history::Line], about: &About) -> String {
-    let mut run = Collected::of(history);
+pub fn html(history: &[history::Line], summary: &RunSummary) -> String {
+    let mut run = ReportData::from_lines(history);
     run.sort();
-    page::write(&run, about)
+    page::render(&run, summary)
 }
 
 /// Writes a page with a title and parts that are HTML or SVG.

@@ -2,12 +2,12 @@
 //!
 //! Owns: what stands where. Does not own: the pictures. Invariant: everything that is text is escaped where it is written down.
 
-use super::about::{About, Judgement, Shown};
 use super::bins::{OUTCOMES, quantile, seconds};
-use super::collect::Collected;
+use super::collect::ReportData;
 use super::plot::{Unit, escape};
-use super::{held, latency, nodes, timeline};
-use crate::check::history::Installation;
+use super::summary::{Judgement, ReportFinding, RunSummary};
+use super::{latency, nodes, resources, timeline};
+use crate::check::history::FaultOutcome;
 
 /// How many rows a table shows; the rest is counted.
 const ROWS_MAX: usize = 3000;
@@ -15,21 +15,21 @@ const FINDINGS_MAX: usize = 50;
 const LINES_MAX: usize = 60;
 
 /// Writes the page.
-pub(super) fn write(run: &Collected, about: &About) -> String {
-    let mut parts = vec![top(run, about)];
-    parts.push(timeline::draw(run, &marks(about)));
+pub(super) fn render(run: &ReportData, summary: &RunSummary) -> String {
+    let mut parts = vec![header(run, summary)];
+    parts.push(timeline::draw(run, &marks(summary)));
     parts.push(latency::draw(&run.bins));
-    parts.extend(held::draw(run));
-    parts.extend(findings(about));
-    parts.push(figures(run, about));
+    parts.extend(resources::draw(run));
+    parts.extend(findings(summary));
+    parts.push(figures(run, summary));
     parts.push(calls(run));
     parts.extend(faults(run));
     parts.extend(events(run));
-    super::page(&about.title, &parts)
+    super::page(&summary.title, &parts)
 }
 
-fn top(run: &Collected, about: &About) -> String {
-    let (class, verdict) = match about.judgement {
+fn header(run: &ReportData, summary: &RunSummary) -> String {
+    let (class, verdict) = match summary.judgement {
         Judgement::None => ("soft", "not judged"),
         Judgement::Passed => ("good", "passed: every promise was kept"),
         Judgement::Broken => ("bad", "broken"),
@@ -49,16 +49,16 @@ fn top(run: &Collected, about: &About) -> String {
         let lines = run.overflow;
         text += &format!("<p class=\"bad\">{lines} lines of the history were not kept.</p>\n");
     }
-    if !about.command.is_empty() {
-        text += &format!("<p>To repeat it:</p>\n<pre>{}</pre>\n", escape(&about.command));
+    if !summary.command.is_empty() {
+        text += &format!("<p>To repeat it:</p>\n<pre>{}</pre>\n", escape(&summary.command));
     }
     text
 }
 
 /// Gives where operations of findings were under way.
-fn marks(about: &About) -> Vec<(f64, String)> {
+fn marks(summary: &RunSummary) -> Vec<(f64, String)> {
     let mut marks = Vec::new();
-    for (number, finding) in about.findings.iter().take(FINDINGS_MAX).enumerate() {
+    for (number, finding) in summary.findings.iter().take(FINDINGS_MAX).enumerate() {
         for line in finding.lines.iter().take(LINES_MAX) {
             marks.push((seconds(line.at()), format!("finding {}: {}", number + 1, finding.text)));
         }
@@ -66,21 +66,23 @@ fn marks(about: &About) -> Vec<(f64, String)> {
     marks
 }
 
-fn findings(about: &About) -> Option<String> {
+fn findings(summary: &RunSummary) -> Option<String> {
     let mut text = String::new();
-    for (number, Shown { text: found, lines, words }) in about.findings.iter().enumerate() {
+    for (number, ReportFinding { text: heading, lines, details: extra }) in
+        summary.findings.iter().enumerate()
+    {
         if number == FINDINGS_MAX {
-            text += &format!("<p>And {} more.</p>\n", about.findings.len() - FINDINGS_MAX);
+            text += &format!("<p>And {} more.</p>\n", summary.findings.len() - FINDINGS_MAX);
             break;
         }
-        let found = escape(found);
-        text += &format!("<h3 class=\"bad\">{}. {found}</h3>\n<pre>", number + 1);
+        let heading = escape(heading);
+        text += &format!("<h3 class=\"bad\">{}. {heading}</h3>\n<pre>", number + 1);
         for line in lines.iter().take(LINES_MAX) {
             text += &escape(&line.to_string());
             text += "\n";
         }
-        for word in words.iter().take(LINES_MAX) {
-            text += &escape(word);
+        for detail in extra.iter().take(LINES_MAX) {
+            text += &escape(detail);
             text += "\n";
         }
         if lines.len() > LINES_MAX {
@@ -88,14 +90,14 @@ fn findings(about: &About) -> Option<String> {
         }
         text += "</pre>\n";
     }
-    for remark in &about.remarks {
+    for remark in &summary.remarks {
         text += &format!("<p>{}</p>\n", escape(remark));
     }
     (!text.is_empty()).then(|| format!("<h2>What the checkers say</h2>\n{text}"))
 }
 
-fn figures(run: &Collected, about: &About) -> String {
-    let whole = run.bins.whole();
+fn figures(run: &ReportData, summary: &RunSummary) -> String {
+    let sum = run.bins.total();
     let mut rows: Vec<(String, String)> = Vec::new();
     for (outcome, total) in OUTCOMES.iter().zip(run.bins.totals) {
         rows.push((format!("operations {outcome}"), total.to_string()));
@@ -106,29 +108,30 @@ fn figures(run: &Collected, about: &About) -> String {
     }
     for (name, share) in [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("max", 1.0)]
     {
-        if let Some(value) = whole.begun.first().and_then(|counts| quantile(counts, share)) {
+        if let Some(value) = sum.invoked.first().and_then(|counts| quantile(counts, share)) {
             rows.push((format!("latency {name} of what went well"), Unit::Seconds.text(value)));
         }
     }
     for family in run.families() {
-        let of = |outcome| {
-            let is_it =
+        let count_of = |outcome| {
+            let matches =
                 |fault: &&super::collect::Fault| fault.family == family && fault.outcome == outcome;
-            run.faults.iter().filter(is_it).count()
+            run.faults.iter().filter(matches).count()
         };
-        let [there, skipped, nobody] =
-            [Installation::Installed, Installation::Skipped, Installation::Indeterminate].map(of);
-        let mut text = format!("{there} installed");
-        if skipped + nobody > 0 {
-            text += &format!(", {skipped} skipped, {nobody} indeterminate");
+        let [installed, skipped, indeterminate] =
+            [FaultOutcome::Installed, FaultOutcome::Skipped, FaultOutcome::Indeterminate]
+                .map(count_of);
+        let mut text = format!("{installed} installed");
+        if skipped + indeterminate > 0 {
+            text += &format!(", {skipped} skipped, {indeterminate} indeterminate");
         }
         rows.push((format!("faults: {family}"), text));
     }
-    if run.heard + run.losses > 0 {
-        rows.push(("messages heard".into(), run.heard.to_string()));
+    if run.deliveries + run.losses > 0 {
+        rows.push(("messages heard".into(), run.deliveries.to_string()));
         rows.push(("losses told to subscribers".into(), run.losses.to_string()));
     }
-    rows.extend(about.figures.iter().cloned());
+    rows.extend(summary.figures.iter().cloned());
     let row = |(name, value): &(String, String)| {
         format!("<tr><td>{}</td><td class=\"n\">{}</td></tr>\n", escape(name), escape(value))
     };
@@ -136,7 +139,7 @@ fn figures(run: &Collected, about: &About) -> String {
     format!("<h2>Figures</h2>\n<table>\n{rows}</table>\n")
 }
 
-fn calls(run: &Collected) -> String {
+fn calls(run: &ReportData) -> String {
     let mut text = "<h2>Operations by kind</h2>\n<table>\n<tr><th>call</th><th class=\"n\">ok</th>\
          <th class=\"n\">failed</th><th class=\"n\">unknown</th></tr>\n"
         .to_owned();
@@ -158,23 +161,24 @@ fn calls(run: &Collected) -> String {
     text
 }
 
-fn faults(run: &Collected) -> Option<String> {
-    let row = |fault| format!("<li>{}</li>\n", escape(&timeline::words(fault)));
+fn faults(run: &ReportData) -> Option<String> {
+    let row = |fault| format!("<li>{}</li>\n", escape(&timeline::describe(fault)));
     let rows: String = run.faults.iter().take(ROWS_MAX).map(row).collect();
     details(&format!("{} faults", run.faults.len()), &rows, run.faults.len())
 }
 
-fn events(run: &Collected) -> Option<String> {
+fn events(run: &ReportData) -> Option<String> {
     let mut events: Vec<(f64, String)> = Vec::new();
-    for (at, node, what) in &run.happenings {
-        events.push((*at, format!("n{node}: {}", nodes::word(*what))));
+    for (at, node, event) in &run.events {
+        events.push((*at, format!("n{node}: {}", nodes::event_name(*event))));
     }
     for (at, node, term) in &run.leaders {
-        let who = node.map_or_else(|| "nobody leads".to_owned(), |node| format!("n{node} leads"));
-        events.push((*at, format!("{who} in term {term}")));
+        let leader =
+            node.map_or_else(|| "nobody leads".to_owned(), |node| format!("n{node} leads"));
+        events.push((*at, format!("{leader} in term {term}")));
     }
     events.extend(run.notes.iter().cloned());
-    events.sort_by(|one, other| one.0.total_cmp(&other.0));
+    events.sort_by(|a, b| a.0.total_cmp(&b.0));
     let row = |(at, text): &(f64, String)| format!("<li>{at:.3} s: {}</li>\n", escape(text));
     let rows: String = events.iter().take(ROWS_MAX).map(row).collect();
     details(&format!("{} events", events.len()), &rows, events.len())

@@ -3,7 +3,7 @@
 use super::plot::tests::assert_well_formed;
 use super::*;
 use crate::check::history::{
-    Answer, Call, Happening, Head, Installation, Line, Operation, Outcome as Known,
+    Answer, Call, FaultOutcome, Head, Line, Operation, Outcome as Known, ProcessEvent,
 };
 
 const HOSTILE: &str = "</title></pre><script>alert('x')</script>\"& \u{0}";
@@ -30,7 +30,7 @@ fn operation(number: u64) -> Operation {
     }
 }
 
-fn fault(at: u64, until: Option<u64>, family: &str, outcome: Installation) -> Line {
+fn fault(at: u64, until: Option<u64>, family: &str, outcome: FaultOutcome) -> Line {
     let (family, text) = (family.to_owned(), format!("cut {at} {HOSTILE}"));
     Line::Fault { at: ms(at), until: until.map(ms), family, text, outcome }
 }
@@ -47,13 +47,13 @@ fn history(operations: u64) -> Vec<Line> {
     lines.extend((0..operations).map(|number| Line::Operation(operation(number))));
     for (number, family) in ["kill", "pause", "clock", HOSTILE].into_iter().enumerate() {
         let at = 100 * (number as u64 + 1);
-        lines.push(fault(at, None, family, Installation::Installed));
-        lines.push(fault(at, Some(at + 50), family, Installation::Installed));
+        lines.push(fault(at, None, family, FaultOutcome::Installed));
+        lines.push(fault(at, Some(at + 50), family, FaultOutcome::Installed));
     }
-    lines.push(fault(900, None, "halves", Installation::Skipped));
-    lines.push(fault(950, None, "halves", Installation::Indeterminate));
-    lines.push(Line::Process { at: ms(10), node: 3, what: Happening::Killed });
-    lines.push(Line::Process { at: ms(500), node: 3, what: Happening::Started });
+    lines.push(fault(900, None, "halves", FaultOutcome::Skipped));
+    lines.push(fault(950, None, "halves", FaultOutcome::Indeterminate));
+    lines.push(Line::Process { at: ms(10), node: 3, what: ProcessEvent::Killed });
+    lines.push(Line::Process { at: ms(500), node: 3, what: ProcessEvent::Started });
     lines.push(Line::Leader { at: ms(5), node: Some(3), term: 17 });
     lines.push(Line::Leader { at: ms(700), node: Some(1), term: 18 });
     lines.push(Line::Note { at: ms(5), text: HOSTILE.into() });
@@ -71,15 +71,15 @@ fn history(operations: u64) -> Vec<Line> {
     lines
 }
 
-fn about() -> About {
-    About {
+fn summary() -> RunSummary {
+    RunSummary {
         title: HOSTILE.into(),
         command: format!("cluster-tests replay 4711 {HOSTILE}"),
         judgement: Judgement::Broken,
-        findings: vec![Shown {
+        findings: vec![ReportFinding {
             text: format!("a stale read {HOSTILE}"),
             lines: vec![Line::Operation(operation(7)), Line::Operation(operation(8))],
-            words: vec![format!("more {HOSTILE}")],
+            details: vec![format!("more {HOSTILE}")],
         }],
         remarks: vec!["register: 9 operations".into()],
         figures: vec![("write gap".into(), HOSTILE.into())],
@@ -88,7 +88,7 @@ fn about() -> About {
 
 #[test]
 fn every_fault_leader_event_and_finding_is_on_the_page() {
-    let page = html(&history(1000), &about());
+    let page = html(&history(1000), &summary());
     for family in ["kill", "pause", "clock", "halves (skipped)", "halves (indeterminate)"] {
         assert!(page.contains(&format!("<title>{family}, ")), "{family}");
         assert!(page.contains(&format!("<li>{family}, ")), "{family}");
@@ -109,7 +109,7 @@ fn every_fault_leader_event_and_finding_is_on_the_page() {
 
 #[test]
 fn hostile_text_stays_text_and_nothing_is_fetched() {
-    let page = html(&history(300), &about());
+    let page = html(&history(300), &summary());
     assert!(!page.contains("<script"));
     assert!(!page.contains("</pre><"));
     let outside = page.replace("http://www.w3.org/2000/svg", "");
@@ -121,8 +121,8 @@ fn hostile_text_stays_text_and_nothing_is_fetched() {
 }
 
 #[test]
-fn a_run_without_anything_has_a_page() {
-    let page = html(&[], &About::default());
+fn an_empty_run_has_a_page() {
+    let page = html(&[], &RunSummary::default());
     assert_well_formed(page.trim_start_matches("<!doctype html>"));
     assert!(page.contains("not judged"));
     assert!(!page.contains("NaN") && !page.contains("inf\""));
@@ -130,8 +130,8 @@ fn a_run_without_anything_has_a_page() {
 
 #[test]
 fn a_page_stays_small_however_long_the_run_was() {
-    let mut run = Collected::default();
-    let mut random = crate::harness::chance::Chance::new(Some(3));
+    let mut run = ReportData::default();
+    let mut random = crate::harness::rng::Rng::new(Some(3));
     for number in 0..400_000 {
         let mut operation = operation(number);
         operation.invoked = ms(number);
@@ -139,10 +139,10 @@ fn a_page_stays_small_however_long_the_run_was() {
         run.add(&Line::Operation(operation));
     }
     for number in 0..20_000 {
-        run.add(&fault(number * 20, Some(number * 20 + 5), "flapping", Installation::Installed));
+        run.add(&fault(number * 20, Some(number * 20 + 5), "flapping", FaultOutcome::Installed));
     }
     run.sort();
-    let page = page::write(&run, &about());
+    let page = page::render(&run, &summary());
     assert!(page.len() < 5_000_000, "{} bytes", page.len());
     assert!(page.contains("20000 faults") && page.contains("close together"));
     assert!(page.contains("And 17000 more"));

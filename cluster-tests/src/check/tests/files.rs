@@ -17,7 +17,7 @@ fn files(folder: &str) -> Vec<PathBuf> {
 }
 
 #[test]
-fn good_ones_pass() {
+fn good_histories_pass() {
     let files = files("good");
     assert!(files.len() >= 8, "they are there");
     for file in files {

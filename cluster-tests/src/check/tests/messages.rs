@@ -7,7 +7,7 @@
 
 use super::{is_found_by, rules, verdict};
 use crate::check::history::{
-    Answer, Call, Installation, Line, LossCause, Nanos, Operation, Outcome,
+    Answer, Call, FaultOutcome, Line, LossCause, Nanos, Operation, Outcome,
 };
 use crate::check::{Rules, check};
 
@@ -26,7 +26,7 @@ fn publish(publisher: u32, number: u64) -> Line {
     Line::Operation(Operation { client, node, key, call, invoked, returned, outcome, index })
 }
 
-fn heard(subscriber: u32, publisher: u32, number: u64) -> Line {
+fn delivery(subscriber: u32, publisher: u32, number: u64) -> Line {
     let channel = if number.is_multiple_of(2) { "a" } else { "b" }.to_owned();
     let at = number * 10 * MS + 3 * MS + u64::from(publisher);
     Line::Heard { at, node: 3, subscriber, channel, publisher, number }
@@ -46,11 +46,11 @@ fn history() -> Vec<Line> {
             lines.push(publish(publisher, number));
             let is_lost = publisher == 1 && (200..=210).contains(&number) || number == 50;
             if number.is_multiple_of(2) && number > 10 && !is_lost {
-                lines.push(heard(10, publisher, number));
+                lines.push(delivery(10, publisher, number));
             }
             let is_away = number % 2 == 1 && (300..=350).contains(&number);
             if !is_away && number != 51 {
-                lines.push(heard(11, publisher, number));
+                lines.push(delivery(11, publisher, number));
             }
         }
         if number == 300 {
@@ -69,11 +69,11 @@ fn history() -> Vec<Line> {
     lines
 }
 
-fn place(history: &[Line], wanted: &Line) -> usize {
+fn index_of(history: &[Line], wanted: &Line) -> usize {
     history.iter().position(|line| line == wanted).expect("it is there")
 }
 
-fn finds(history: &[Line], text: &str) {
+fn assert_finding(history: &[Line], text: &str) {
     let verdict = verdict(history);
     assert!(is_found_by(&verdict, "pubsub"), "{text}: {verdict}");
     let is_named = verdict.findings.iter().any(|finding| finding.text.contains(text));
@@ -81,7 +81,7 @@ fn finds(history: &[Line], text: &str) {
 }
 
 #[test]
-fn what_is_right_passes() {
+fn the_valid_history_passes() {
     let verdict = verdict(&history());
     assert!(verdict.passed(), "{verdict}");
 }
@@ -90,24 +90,24 @@ fn what_is_right_passes() {
 fn a_silent_gap_is_found() {
     for number in [12, 100, 280, 500] {
         let mut history = history();
-        history.retain(|line| *line != heard(10, 2, number));
-        finds(&history, "silent gap: 1 messages");
+        history.retain(|line| *line != delivery(10, 2, number));
+        assert_finding(&history, "silent gap: 1 messages");
     }
     let mut history = history();
     history.retain(|line| !matches!(line, Line::Lost { .. }));
-    finds(&history, "silent gap: 6 messages");
+    assert_finding(&history, "silent gap: 6 messages");
 }
 
 #[test]
-fn a_loss_on_another_link_or_told_too_late_excuses_nothing() {
+fn a_late_or_unrelated_loss_notice_excuses_no_gap() {
     for (at, cause) in [(2_115, LossCause::Link(2)), (2_115, LossCause::Keyspace)] {
         let mut history = history();
         for line in &mut history {
-            if let Line::Lost { at: told, cause: other, .. } = line {
-                (*told, *other) = (at * MS, cause);
+            if let Line::Lost { at: notice_at, cause: notice_cause, .. } = line {
+                (*notice_at, *notice_cause) = (at * MS, cause);
             }
         }
-        finds(&history, "silent gap");
+        assert_finding(&history, "silent gap");
     }
     let mut late = history();
     for line in &mut late {
@@ -115,73 +115,75 @@ fn a_loss_on_another_link_or_told_too_late_excuses_nothing() {
             *at = 2_400 * MS;
         }
     }
-    finds(&late, "silent gap");
+    assert_finding(&late, "silent gap");
 }
 
 #[test]
-fn fewer_told_than_missing_is_found() {
+fn an_underreported_loss_is_found() {
     let mut history = history();
     for line in &mut history {
         if let Line::Lost { count, .. } = line {
             *count = Some(3);
         }
     }
-    finds(&history, "only 3 were told");
+    assert_finding(&history, "only 3 were told");
 }
 
 #[test]
-fn order_and_repetition_are_found() {
+fn reordering_and_duplicates_are_found() {
     let mut history = history();
-    let (one, two) = (place(&history, &heard(10, 2, 30)), place(&history, &heard(10, 2, 32)));
+    let (one, two) =
+        (index_of(&history, &delivery(10, 2, 30)), index_of(&history, &delivery(10, 2, 32)));
     history.swap(one, two);
-    finds(&history, "out of order");
+    assert_finding(&history, "out of order");
     let mut history = super::messages::history();
-    history.insert(place(&history, &heard(10, 2, 32)), heard(10, 2, 32));
-    finds(&history, "repeated");
+    history.insert(index_of(&history, &delivery(10, 2, 32)), delivery(10, 2, 32));
+    assert_finding(&history, "repeated");
     // Over two channels of one publisher.
     let mut history = super::messages::history();
-    let (one, two) = (place(&history, &heard(11, 2, 30)), place(&history, &heard(11, 2, 31)));
+    let (one, two) =
+        (index_of(&history, &delivery(11, 2, 30)), index_of(&history, &delivery(11, 2, 31)));
     history.swap(one, two);
-    finds(&history, "out of order");
+    assert_finding(&history, "out of order");
     let rules = Rules { order_across_channels: false, ..rules() };
     assert!(check(&history, &rules).passed());
 }
 
 #[test]
-fn what_was_never_sent_there_is_found() {
+fn unpublished_or_misrouted_messages_are_found() {
     let mut history = history();
-    history.insert(place(&history, &heard(10, 2, 32)), heard(10, 7, 32));
-    finds(&history, "invented");
+    history.insert(index_of(&history, &delivery(10, 2, 32)), delivery(10, 7, 32));
+    assert_finding(&history, "invented");
     let mut history = super::messages::history();
-    let at = place(&history, &heard(11, 1, 53));
-    history.insert(at, heard(11, 1, 51));
-    finds(&history, "surely failed");
+    let at = index_of(&history, &delivery(11, 1, 53));
+    history.insert(at, delivery(11, 1, 51));
+    assert_finding(&history, "surely failed");
     let mut history = super::messages::history();
     for line in &mut history {
         if let Line::Heard { subscriber: 11, channel, number: 80, .. } = line {
             *channel = "b".to_owned();
         }
     }
-    finds(&history, "crossed");
+    assert_finding(&history, "crossed");
 }
 
 #[test]
-fn what_comes_outside_of_a_subscription_is_found() {
+fn a_delivery_without_a_subscription_is_found() {
     let mut history = history();
-    history.insert(place(&history, &heard(11, 1, 306)), heard(11, 1, 305));
-    finds(&history, "heard while not subscribed");
+    history.insert(index_of(&history, &delivery(11, 1, 306)), delivery(11, 1, 305));
+    assert_finding(&history, "heard while not subscribed");
 }
 
 #[test]
-fn who_subscribes_while_apart_may_miss_in_silence_only_if_the_rules_say_so() {
+fn silent_loss_during_a_partition_passes_only_if_allowed() {
     let mut history = history();
-    history.retain(|line| *line != heard(10, 2, 12));
+    history.retain(|line| *line != delivery(10, 2, 12));
     history.push(Line::Fault {
         at: 50 * MS,
         until: Some(200 * MS),
         family: "halves".into(),
         text: String::new(),
-        outcome: Installation::Installed,
+        outcome: FaultOutcome::Installed,
     });
     assert!(verdict(&history).is_broken());
     assert!(check(&history, &Rules { untold_while_apart: true, ..rules() }).passed());

@@ -5,13 +5,13 @@
 
 mod bound;
 mod files;
+mod generator;
 mod messages;
 mod oracle;
-mod world;
 
 use std::collections::BTreeMap;
 
-use self::world::{Bug, Plan};
+use self::generator::{Bug, Plan};
 use super::run::Workload;
 use super::{Rules, Verdict, check};
 use crate::check::history::{Answer, Call, Line, Operation, Outcome};
@@ -83,13 +83,13 @@ fn each_planted_bug_is_found() {
         (Workload::List, Bug::AppliedTwice, &[order]),
         (Workload::List, Bug::StaleRead, &[order]),
         (Workload::List, Bug::CrossedReply, &[order]),
-        (Workload::Expiry, Bug::Early, &[order, "expiry"]),
-        (Workload::Expiry, Bug::Late, &[order, "expiry"]),
+        (Workload::Expiry, Bug::EarlyExpiry, &[order, "expiry"]),
+        (Workload::Expiry, Bug::LateExpiry, &[order, "expiry"]),
         (Workload::Expiry, Bug::Resurrected, &[order, "expiry"]),
         (Workload::Expiry, Bug::StaleRead, &[order, "expiry"]),
         (Workload::Expiry, Bug::LostWrite, &[order]),
     ] {
-        let mut found = BTreeMap::new();
+        let mut hits = BTreeMap::new();
         for seed in 0..4 {
             let mut plan = Plan::new(workload, seed);
             plan.bug = Some(bug);
@@ -97,29 +97,30 @@ fn each_planted_bug_is_found() {
             let verdict = check(&plan.history(), &rules);
             assert!(verdict.is_broken(), "{bug:?} in {workload:?}, seed {seed}");
             for checker in checkers.iter().filter(|checker| is_found_by(&verdict, checker)) {
-                *found.entry(*checker).or_insert(0) += 1;
+                *hits.entry(*checker).or_insert(0) += 1;
             }
         }
         for checker in checkers {
-            let times = found.get(checker).copied().unwrap_or(0);
+            let times = hits.get(checker).copied().unwrap_or(0);
             assert!(times >= 2, "{checker}: {bug:?} in {workload:?} only {times} times of 4");
         }
     }
 }
 
 #[test]
-fn what_shows_a_stale_read_is_short() {
+fn a_stale_read_has_a_short_counterexample() {
     let mut plan = Plan::new(Workload::Register, 3);
     plan.bug = Some(Bug::StaleRead);
     let verdict = verdict(&plan.history());
-    let finding = verdict.findings.iter().find(|one| one.checker == "linearizable").expect("found");
+    let finding =
+        verdict.findings.iter().find(|finding| finding.checker == "linearizable").expect("found");
     assert!(finding.lines.len() <= 5, "{finding}");
     let alone = check(&finding.lines, &rules());
     assert!(alone.is_broken(), "what is shown is a violation by itself:\n{finding}");
 }
 
 #[test]
-fn many_appends_of_which_nobody_knows_are_placed_by_what_was_read() {
+fn reads_fix_the_order_of_unknown_appends() {
     let line = |client, call, invoked: u64, outcome| {
         let (key, returned) = ("list".to_owned(), invoked + 500_000);
         let operation =
@@ -135,16 +136,16 @@ fn many_appends_of_which_nobody_knows_are_placed_by_what_was_read() {
         line(100, Call::Range, at, Outcome::Ok(Answer::Values(values.to_vec())))
     };
     let appended: Vec<Line> = (1..=30).map(unknown).collect();
-    let with = |reads: [Line; 2]| appended.iter().cloned().chain(reads).collect::<Vec<_>>();
+    let with_reads = |reads: [Line; 2]| appended.iter().cloned().chain(reads).collect::<Vec<_>>();
     let scrambled = [9, 3, 30, 12, 1, 22, 8, 15, 2, 29, 16, 7];
-    let legal = verdict(&with([read(40_000_000, &scrambled), read(41_000_000, &scrambled)]));
+    let legal = verdict(&with_reads([read(40_000_000, &scrambled), read(41_000_000, &scrambled)]));
     assert!(legal.passed(), "{legal}");
     let mut swapped = scrambled;
     swapped.swap(4, 9);
-    let broken = verdict(&with([read(40_000_000, &scrambled), read(41_000_000, &swapped)]));
+    let broken = verdict(&with_reads([read(40_000_000, &scrambled), read(41_000_000, &swapped)]));
     assert!(broken.is_broken(), "{broken}");
     let longer: Vec<u64> = scrambled.into_iter().chain([16]).collect();
-    let twice = verdict(&with([read(40_000_000, &scrambled), read(41_000_000, &longer)]));
+    let twice = verdict(&with_reads([read(40_000_000, &scrambled), read(41_000_000, &longer)]));
     assert!(twice.is_broken(), "{twice}");
 }
 
@@ -161,9 +162,10 @@ fn histories_that_cannot_be_judged_are_unknown() {
     let mut history = Plan::new(Workload::Register, 1).history();
     history.push(Line::Overflow { lines: 3 });
     assert!(verdict(&history).unknown);
-    let (mut one, two) = (Plan::new(Workload::List, 1).history(), Plan::new(Workload::Set, 1));
-    one.extend(two.history());
-    assert!(verdict(&one).unknown, "a key of two workloads");
+    let (mut mixed, set_plan) =
+        (Plan::new(Workload::List, 1).history(), Plan::new(Workload::Set, 1));
+    mixed.extend(set_plan.history());
+    assert!(verdict(&mixed).unknown, "a key of two workloads");
     let mut twice = Plan::new(Workload::Register, 1).history();
     let write = twice
         .iter()
@@ -184,7 +186,7 @@ fn the_same_history_gives_the_same_verdict() {
 fn an_index_used_twice_is_found() {
     let mut history = Plan::new(Workload::Register, 2).history();
     let mut writes = history.iter_mut().filter_map(|line| match line {
-        Line::Operation(one) if !one.call.is_read() && one.is_ok() => Some(one),
+        Line::Operation(op) if !op.call.is_read() && op.is_ok() => Some(op),
         _ => None,
     });
     let first = writes.next().expect("a write").index;

@@ -10,7 +10,7 @@ use quorate::presence::driver::{ClusterDriver, Conditions, Driver, Row, Sort};
 use quorate::presence::{ClusterPresence, Delivery, Presence, Subscription};
 use serde_json::{Map, json};
 
-use super::{done, listing, nodes, row, same, within};
+use super::{context, ensure_eq, listing, row, start_nodes, with_timeout};
 use crate::harness::failure::{Failure, Outcome};
 
 /// The names of the checks.
@@ -25,13 +25,13 @@ pub const NAMES: [&str; 4] = [
 ///
 /// # Errors
 /// With what it says.
-pub async fn run(place: usize) -> Outcome {
-    let nodes = nodes(3).await?;
-    let outcome = match place {
-        0 => within("the check", rows_go(&nodes)).await?,
-        1 => within("the check", not_overwritten(&nodes)).await?,
-        2 => within("the check", increments(&nodes)).await?,
-        _ => within("the check", calls(&nodes)).await?,
+pub async fn run(index: usize) -> Outcome {
+    let nodes = start_nodes(3).await?;
+    let outcome = match index {
+        0 => with_timeout("the check", rows_follow_owner(&nodes)).await?,
+        1 => with_timeout("the check", not_overwritten(&nodes)).await?,
+        2 => with_timeout("the check", increments(&nodes)).await?,
+        _ => with_timeout("the check", ipc_calls(&nodes)).await?,
     };
     for node in nodes.into_iter().rev() {
         node.leave().await;
@@ -45,69 +45,69 @@ fn drivers(nodes: &[Node]) -> Outcome<[ClusterDriver; 3]> {
 }
 
 async fn ids(driver: &ClusterDriver) -> Outcome<String> {
-    let found = done("query", driver.query(&Conditions::none(), &Sort::none()).await)?;
-    let mut ids: Vec<_> = found.iter().map(Row::room_id).collect();
+    let rows = context("query", driver.query(&Conditions::none(), &Sort::none()).await)?;
+    let mut ids: Vec<_> = rows.iter().map(Row::room_id).collect();
     ids.sort_unstable();
     Ok(ids.concat())
 }
 
-fn changed(room: &str, process: &str) -> Outcome<Row> {
+fn modified_row(room: &str, process: &str) -> Outcome<Row> {
     let mut listing = listing(room, process);
     listing.metadata = json!({ "by": "another" });
-    done("a row", Row::try_from(&listing))
+    context("a row", Row::try_from(&listing))
 }
 
-async fn rows_go(nodes: &[Node]) -> Outcome {
+async fn rows_follow_owner(nodes: &[Node]) -> Outcome {
     let [a, b, c] = drivers(nodes)?;
     for (driver, room, process) in [(&a, "a", "pa"), (&b, "b", "pb"), (&c, "c", "pc")] {
-        same("insert", done("insert", driver.insert(&row(room, process)).await)?, true)?;
+        ensure_eq("insert", context("insert", driver.insert(&row(room, process)).await)?, true)?;
     }
-    done("persist", c.persist(&row("d", "pc")).await)?;
+    context("persist", c.persist(&row("d", "pc")).await)?;
     // Others write about it: they neither keep it alive nor make it their own.
     let (locked, none) = (json!({ "locked": true }), Map::new());
     let locked = locked.as_object().cloned().unwrap_or_default();
-    let updated = done("update", a.update("c", &locked, &none).await)?;
-    same("updated", updated.is_some(), true)?;
-    same("persist", done("persist", b.persist(&changed("d", "pc")?).await)?, true)?;
+    let updated = context("update", a.update("c", &locked, &none).await)?;
+    ensure_eq("updated", updated.is_some(), true)?;
+    ensure_eq("persist", context("persist", b.persist(&modified_row("d", "pc")?).await)?, true)?;
     let by = Conditions::none().and("by", "another");
-    let found = done("find_one", a.find_one(&by, &Sort::none()).await)?;
-    same("what another wrote", found, Some(changed("d", "pc")?))?;
-    same("all", ids(&a).await?, "abcd".to_owned())?;
+    let found = context("find_one", a.find_one(&by, &Sort::none()).await)?;
+    ensure_eq("what another wrote", found, Some(modified_row("d", "pc")?))?;
+    ensure_eq("all", ids(&a).await?, "abcd".to_owned())?;
     let leaving = nodes.get(2).ok_or_else(|| Failure::new("three nodes are needed"))?;
     leaving.leave().await;
-    same("without the third", ids(&a).await?, "ab".to_owned())?;
-    same("on the second", ids(&b).await?, "ab".to_owned())?;
+    ensure_eq("without the third", ids(&a).await?, "ab".to_owned())?;
+    ensure_eq("on the second", ids(&b).await?, "ab".to_owned())?;
     // Its ids are free again, and what is said about it makes no row.
-    let updated = done("update", a.update("c", &locked, &none).await)?;
-    same("updated", updated, None)?;
-    same("insert", done("insert", b.insert(&row("c", "pb")).await)?, true)?;
-    same("cleanup", done("cleanup", a.cleanup("pb").await)?, 2)?;
+    let updated = context("update", a.update("c", &locked, &none).await)?;
+    ensure_eq("updated", updated, None)?;
+    ensure_eq("insert", context("insert", b.insert(&row("c", "pb")).await)?, true)?;
+    ensure_eq("cleanup", context("cleanup", a.cleanup("pb").await)?, 2)?;
     // A living process that was cleaned away lists its rooms again.
-    done("persist", b.persist(&row("b", "pb")).await)?;
-    same("all", ids(&a).await?, "ab".to_owned())
+    context("persist", b.persist(&row("b", "pb")).await)?;
+    ensure_eq("all", ids(&a).await?, "ab".to_owned())
 }
 
 async fn not_overwritten(nodes: &[Node]) -> Outcome {
     let [a, b, _] = drivers(nodes)?;
-    same("insert", done("insert", a.insert(&row("r", "pa")).await)?, true)?;
-    same("insert", done("insert", b.insert(&row("r", "pb")).await)?, false)?;
-    same("persist", done("persist", b.persist(&row("r", "pb")).await)?, false)?;
-    let found = done("find_by_ids", b.find_by_ids(&["r".to_owned()]).await)?;
-    same("the row", found.get("r"), Some(&row("r", "pa")))?;
-    same("remove", done("remove", a.remove("r").await)?, true)?;
-    same("persist", done("persist", b.persist(&row("r", "pb")).await)?, true)
+    ensure_eq("insert", context("insert", a.insert(&row("r", "pa")).await)?, true)?;
+    ensure_eq("insert", context("insert", b.insert(&row("r", "pb")).await)?, false)?;
+    ensure_eq("persist", context("persist", b.persist(&row("r", "pb")).await)?, false)?;
+    let found = context("find_by_ids", b.find_by_ids(&["r".to_owned()]).await)?;
+    ensure_eq("the row", found.get("r"), Some(&row("r", "pa")))?;
+    ensure_eq("remove", context("remove", a.remove("r").await)?, true)?;
+    ensure_eq("persist", context("persist", b.persist(&row("r", "pb")).await)?, true)
 }
 
 async fn increments(nodes: &[Node]) -> Outcome {
     let [a, b, c] = drivers(nodes)?;
-    done("insert", a.insert(&row("r", "pa")).await)?;
+    context("insert", a.insert(&row("r", "pa")).await)?;
     let mut tasks = Vec::new();
     for driver in [a.clone(), b, c] {
         tasks.push(tokio::spawn(async move {
             let one = json!({ "clients": 1 }).as_object().cloned().unwrap_or_default();
             for _ in 0..20 {
                 // The driver itself tries 16 times; a busy machine may need more.
-                while done("update", driver.update("r", &Map::new(), &one).await).is_err() {}
+                while context("update", driver.update("r", &Map::new(), &one).await).is_err() {}
             }
         }));
     }
@@ -115,7 +115,11 @@ async fn increments(nodes: &[Node]) -> Outcome {
         task.await.map_err(|error| Failure::new(error.to_string()))?;
     }
     let all = Conditions::none().and("clients", 60);
-    same("counted", done("find_one", a.find_one(&all, &Sort::none()).await)?.is_some(), true)
+    ensure_eq(
+        "counted",
+        context("find_one", a.find_one(&all, &Sort::none()).await)?.is_some(),
+        true,
+    )
 }
 
 async fn subscribe(presence: &ClusterPresence, topic: &str) -> Outcome<Subscription> {
@@ -128,27 +132,27 @@ async fn publish(presence: &ClusterPresence, topic: &str, payload: &'static str)
 }
 
 async fn next(subscription: &Subscription) -> Outcome<String> {
-    let delivery = within("a message", subscription.next()).await?;
+    let delivery = with_timeout("a message", subscription.next()).await?;
     let payload = delivery.and_then(Delivery::payload).unwrap_or_default();
     Ok(String::from_utf8_lossy(&payload).into_owned())
 }
 
-async fn calls(nodes: &[Node]) -> Outcome {
-    const GONE: &str = r#"[1,"ipc_timeout"]"#;
+async fn ipc_calls(nodes: &[Node]) -> Outcome {
+    const TIMEOUT_REPLY: &str = r#"[1,"ipc_timeout"]"#;
     let presences: Vec<_> = nodes.iter().map(|node| ClusterPresence::new(node.clone())).collect();
     let [a, b, c] = presences.as_slice() else {
         return Err(Failure::new("three nodes are needed"));
     };
     let (one, two) = (subscribe(a, "ipc:1").await?, subscribe(a, "ipc:2").await?);
     publish(a, "p:gone", r#"["healthcheck","1",null]"#).await?;
-    same("nobody", next(&one).await?, GONE.to_owned())?;
+    ensure_eq("nobody", next(&one).await?, TIMEOUT_REPLY.to_owned())?;
     // A subscriber takes it and replies late, so the caller checks again for subscribers.
     let (room, other) = (subscribe(c, "$room").await?, subscribe(b, "$other").await?);
     publish(a, "$room", r#"["_reserveSeat","1",[]]"#).await?;
     next(&room).await?;
     tokio::time::sleep(Duration::from_millis(500)).await;
     publish(c, "ipc:1", "[0,true]").await?;
-    same("the reply", next(&one).await?, "[0,true]".to_owned())?;
+    ensure_eq("the reply", next(&one).await?, "[0,true]".to_owned())?;
     // A subscriber takes it and is gone; others are not.
     publish(a, "$room", r#"["_reserveSeat","1",[]]"#).await?;
     publish(a, "$other", r#"["_reserveSeat","2",[]]"#).await?;
@@ -156,7 +160,7 @@ async fn calls(nodes: &[Node]) -> Outcome {
     next(&other).await?;
     let leaving = nodes.get(2).ok_or_else(|| Failure::new("three nodes are needed"))?;
     leaving.leave().await;
-    same("gone", next(&one).await?, GONE.to_owned())?;
+    ensure_eq("gone", next(&one).await?, TIMEOUT_REPLY.to_owned())?;
     publish(b, "ipc:2", "[0,false]").await?;
-    same("the reply of the other", next(&two).await?, "[0,false]".to_owned())
+    ensure_eq("the reply of the other", next(&two).await?, "[0,false]".to_owned())
 }

@@ -23,35 +23,35 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::RedisServer;
 
 /// How long anything may take.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Drivers of several processes, with one list of rooms.
 #[derive(Debug)]
-pub struct Ground {
+pub struct Backend {
     /// What it is, for names of tests.
     pub name: &'static str,
     drivers: Vec<Arc<dyn Driver>>,
-    turn: AtomicUsize,
+    next_index: AtomicUsize,
 }
 
-impl Ground {
+impl Backend {
     /// One process.
     #[must_use]
     pub fn local() -> Self {
-        Self::of("local", vec![Arc::new(LocalDriver::default())])
+        Self::new("local", vec![Arc::new(LocalDriver::default())])
     }
 
     /// The commands of the driver for Redis, without a Redis.
     #[must_use]
     pub fn commands() -> Self {
-        Self::of("commands", vec![Arc::new(RedisDriver::new(LocalPresence::default()))])
+        Self::new("commands", vec![Arc::new(RedisDriver::new(LocalPresence::default()))])
     }
 
     /// A driver over each node.
     #[must_use]
     pub fn cluster(nodes: &[Node]) -> Self {
         let driver = |node: &Node| Arc::new(ClusterDriver::new(node.clone())) as Arc<dyn Driver>;
-        Self::of("cluster", nodes.iter().map(driver).collect())
+        Self::new("cluster", nodes.iter().map(driver).collect())
     }
 
     /// Three connections to a Redis.
@@ -66,17 +66,17 @@ impl Ground {
             let presence = presence.map_err(|error| Failure::new(error.to_string()))?;
             drivers.push(Arc::new(RedisDriver::new(presence)));
         }
-        Ok(Self::of("redis", drivers))
+        Ok(Self::new("redis", drivers))
     }
 
-    fn of(name: &'static str, drivers: Vec<Arc<dyn Driver>>) -> Self {
-        Self { name, drivers, turn: AtomicUsize::new(0) }
+    fn new(name: &'static str, drivers: Vec<Arc<dyn Driver>>) -> Self {
+        Self { name, drivers, next_index: AtomicUsize::new(0) }
     }
 
     /// The driver whose turn it is.
     #[must_use]
     pub fn any(&self) -> &dyn Driver {
-        self.at(self.turn.fetch_add(1, Ordering::Relaxed)).as_ref()
+        self.at(self.next_index.fetch_add(1, Ordering::Relaxed)).as_ref()
     }
 
     /// One of the drivers; numbers go around.
@@ -85,8 +85,8 @@ impl Ground {
     /// Never: there is at least one.
     #[must_use]
     pub fn at(&self, number: usize) -> &Arc<dyn Driver> {
-        let place = number.checked_rem(self.drivers.len()).unwrap_or_default();
-        self.drivers.get(place).expect("there is at least one driver")
+        let index = number.checked_rem(self.drivers.len()).unwrap_or_default();
+        self.drivers.get(index).expect("there is at least one driver")
     }
 }
 
@@ -94,7 +94,7 @@ impl Ground {
 ///
 /// # Errors
 /// When one does not start.
-pub async fn nodes(count: usize) -> Outcome<Vec<Node>> {
+pub async fn start_nodes(count: usize) -> Outcome<Vec<Node>> {
     let mut nodes: Vec<Node> = Vec::new();
     for _ in 0..count {
         let mut config = Config::default();
@@ -103,7 +103,7 @@ pub async fn nodes(count: usize) -> Outcome<Vec<Node>> {
             nodes.first().map(|node| node.address().to_string()).into_iter().collect();
         config.cluster.secret = Some(Secret::generate([9; 32]));
         let node = Node::start(config).await.map_err(|error| Failure::new(error.to_string()))?;
-        within("a node that gets ready", node.ready()).await?;
+        with_timeout("a node that gets ready", node.ready()).await?;
         nodes.push(node);
     }
     Ok(nodes)
@@ -134,26 +134,26 @@ pub fn row(room: &str, process: &str) -> Row {
 ///
 /// # Errors
 /// With both.
-pub fn same<T: PartialEq + std::fmt::Debug>(what: &str, found: T, expected: T) -> Outcome {
-    if found == expected {
+pub fn ensure_eq<T: PartialEq + std::fmt::Debug>(label: &str, actual: T, expected: T) -> Outcome {
+    if actual == expected {
         return Ok(());
     }
-    Err(Failure::new(format!("{what}: {found:?}, and not {expected:?}")))
+    Err(Failure::new(format!("{label}: {actual:?}, and not {expected:?}")))
 }
 
 /// Says what a driver was asked when it failed.
 ///
 /// # Errors
 /// That failure.
-pub fn done<T>(what: &str, result: Result<T, Error>) -> Outcome<T> {
-    result.map_err(|error| Failure::new(format!("{what}: {error}")))
+pub fn context<T>(label: &str, result: Result<T, Error>) -> Outcome<T> {
+    result.map_err(|error| Failure::new(format!("{label}: {error}")))
 }
 
 /// Waits for what must not take long.
 ///
 /// # Errors
 /// When it does.
-pub async fn within<T>(what: &str, work: impl Future<Output = T>) -> Outcome<T> {
-    let done = timeout(PATIENCE, work).await;
-    done.map_err(|_| Failure::new(format!("{what} takes longer than {PATIENCE:?}")))
+pub async fn with_timeout<T>(label: &str, work: impl Future<Output = T>) -> Outcome<T> {
+    let result = timeout(TIMEOUT, work).await;
+    result.map_err(|_| Failure::new(format!("{label} takes longer than {TIMEOUT:?}")))
 }

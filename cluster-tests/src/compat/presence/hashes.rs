@@ -5,147 +5,147 @@
 use bytes::Bytes;
 use quorate::command::Reply;
 
-use super::{Ground, checks, gives, refused, same, told, value};
+use super::{Backend, checks, ensure_eq, gives, refused, to_failure, value};
 use crate::harness::failure::Outcome;
 
 checks!(
     hset_tells_a_new_field_from_an_overwritten_one,
-    a_missing_hash_or_field_is_nothing,
+    a_missing_hash_or_field_reads_as_empty,
     hgetall_gives_every_field_once,
-    hdel_takes_the_key_with_its_last_field,
-    hincrby_adds_to_nothing_and_to_numbers,
-    hincrby_refuses_what_is_no_number,
+    hdel_of_the_last_field_removes_the_key,
+    hincrby_adds_to_missing_and_numeric_fields,
+    hincrby_refuses_non_integers_and_overflow,
     hincrbyex_adds_and_lets_the_hash_expire,
-    hincrbyex_does_one_thing_when_the_other_is_refused,
+    hincrbyex_increments_and_expires_independently,
     a_hash_call_refuses_another_type,
 );
 
-async fn hset_tells_a_new_field_from_an_overwritten_one(ground: &Ground) -> Outcome {
-    let key = &ground.name("hash");
-    gives!(ground.any().hset(key, "f", value("1")), true);
-    gives!(ground.any().hset(key, "f", value("2")), false);
-    gives!(ground.any().hset(key, "f", value("2")), false);
-    gives!(ground.any().hset(key, "", value("")), true);
-    gives!(ground.any().hset(key, "späße ☃", value("3")), true);
-    gives!(ground.any().hget(key, "f"), Some(value("2")));
-    gives!(ground.any().hget(key, ""), Some(value("")));
-    gives!(ground.any().hget(key, "späße ☃"), Some(value("3")));
-    gives!(ground.any().hlen(key), 3);
+async fn hset_tells_a_new_field_from_an_overwritten_one(backend: &Backend) -> Outcome {
+    let key = &backend.name("hash");
+    gives!(backend.any().hset(key, "f", value("1")), true);
+    gives!(backend.any().hset(key, "f", value("2")), false);
+    gives!(backend.any().hset(key, "f", value("2")), false);
+    gives!(backend.any().hset(key, "", value("")), true);
+    gives!(backend.any().hset(key, "späße ☃", value("3")), true);
+    gives!(backend.any().hget(key, "f"), Some(value("2")));
+    gives!(backend.any().hget(key, ""), Some(value("")));
+    gives!(backend.any().hget(key, "späße ☃"), Some(value("3")));
+    gives!(backend.any().hlen(key), 3);
     Ok(())
 }
 
-async fn a_missing_hash_or_field_is_nothing(ground: &Ground) -> Outcome {
-    let key = &ground.name("hash");
-    gives!(ground.any().hget(key, "f"), None);
-    gives!(ground.any().hgetall(key), Vec::new());
-    gives!(ground.any().hlen(key), 0);
-    gives!(ground.any().hdel(key, "f"), false);
-    gives!(ground.any().exists(key), false);
-    gives!(ground.any().hset(key, "g", value("v")), true);
-    gives!(ground.any().hget(key, "f"), None);
-    gives!(ground.any().hget(key, "G"), None);
-    gives!(ground.any().hdel(key, "f"), false);
+async fn a_missing_hash_or_field_reads_as_empty(backend: &Backend) -> Outcome {
+    let key = &backend.name("hash");
+    gives!(backend.any().hget(key, "f"), None);
+    gives!(backend.any().hgetall(key), Vec::new());
+    gives!(backend.any().hlen(key), 0);
+    gives!(backend.any().hdel(key, "f"), false);
+    gives!(backend.any().exists(key), false);
+    gives!(backend.any().hset(key, "g", value("v")), true);
+    gives!(backend.any().hget(key, "f"), None);
+    gives!(backend.any().hget(key, "G"), None);
+    gives!(backend.any().hdel(key, "f"), false);
     Ok(())
 }
 
-async fn hgetall_gives_every_field_once(ground: &Ground) -> Outcome {
-    let key = &ground.name("hash");
-    let mut wanted = Vec::new();
+async fn hgetall_gives_every_field_once(backend: &Backend) -> Outcome {
+    let key = &backend.name("hash");
+    let mut expected = Vec::new();
     for number in 0..300 {
         let (field, text) = (format!("field {number:03}"), Bytes::from(format!("value {number}")));
-        gives!(ground.any().hset(key, &field, text.clone()), true);
-        wanted.push((field, text));
+        gives!(backend.any().hset(key, &field, text.clone()), true);
+        expected.push((field, text));
     }
-    let mut found = ground.any().hgetall(key).await.map_err(told)?;
-    found.sort();
-    same("300 fields", found, wanted)
+    let mut actual = backend.any().hgetall(key).await.map_err(to_failure)?;
+    actual.sort();
+    ensure_eq("300 fields", actual, expected)
 }
 
-async fn hdel_takes_the_key_with_its_last_field(ground: &Ground) -> Outcome {
-    let key = &ground.name("hash");
-    gives!(ground.any().hset(key, "a", value("1")), true);
-    gives!(ground.any().hset(key, "b", value("2")), true);
-    gives!(ground.any().hdel(key, "a"), true);
-    gives!(ground.any().hdel(key, "a"), false);
-    gives!(ground.any().exists(key), true);
-    gives!(ground.any().hdel(key, "b"), true);
-    gives!(ground.any().exists(key), false);
+async fn hdel_of_the_last_field_removes_the_key(backend: &Backend) -> Outcome {
+    let key = &backend.name("hash");
+    gives!(backend.any().hset(key, "a", value("1")), true);
+    gives!(backend.any().hset(key, "b", value("2")), true);
+    gives!(backend.any().hdel(key, "a"), true);
+    gives!(backend.any().hdel(key, "a"), false);
+    gives!(backend.any().exists(key), true);
+    gives!(backend.any().hdel(key, "b"), true);
+    gives!(backend.any().exists(key), false);
     Ok(())
 }
 
-async fn hincrby_adds_to_nothing_and_to_numbers(ground: &Ground) -> Outcome {
-    let key = &ground.name("hash");
-    gives!(ground.any().hincrby(key, "n", 5), 5);
-    gives!(ground.any().hincrby(key, "n", -7), -2);
-    gives!(ground.any().hincrby(key, "n", 0), -2);
-    gives!(ground.any().hget(key, "n"), Some(value("-2")));
-    gives!(ground.any().hset(key, "m", value("40")), true);
-    gives!(ground.any().hincrby(key, "m", 2), 42);
+async fn hincrby_adds_to_missing_and_numeric_fields(backend: &Backend) -> Outcome {
+    let key = &backend.name("hash");
+    gives!(backend.any().hincrby(key, "n", 5), 5);
+    gives!(backend.any().hincrby(key, "n", -7), -2);
+    gives!(backend.any().hincrby(key, "n", 0), -2);
+    gives!(backend.any().hget(key, "n"), Some(value("-2")));
+    gives!(backend.any().hset(key, "m", value("40")), true);
+    gives!(backend.any().hincrby(key, "m", 2), 42);
     Ok(())
 }
 
-async fn hincrby_refuses_what_is_no_number(ground: &Ground) -> Outcome {
-    let key = &ground.name("hash");
-    gives!(ground.any().hset(key, "x", value("abc")), true);
-    refused!(ground.any().hincrby(key, "x", 1), "ERR hash value is not an integer");
-    gives!(ground.any().hset(key, "max", i64::MAX.to_string().into()), true);
-    refused!(ground.any().hincrby(key, "max", 1), "ERR increment or decrement would overflow");
-    gives!(ground.any().hget(key, "max"), Some(i64::MAX.to_string().into()));
+async fn hincrby_refuses_non_integers_and_overflow(backend: &Backend) -> Outcome {
+    let key = &backend.name("hash");
+    gives!(backend.any().hset(key, "x", value("abc")), true);
+    refused!(backend.any().hincrby(key, "x", 1), "ERR hash value is not an integer");
+    gives!(backend.any().hset(key, "max", i64::MAX.to_string().into()), true);
+    refused!(backend.any().hincrby(key, "max", 1), "ERR increment or decrement would overflow");
+    gives!(backend.any().hget(key, "max"), Some(i64::MAX.to_string().into()));
     Ok(())
 }
 
-async fn hincrbyex_adds_and_lets_the_hash_expire(ground: &Ground) -> Outcome {
-    let key = &ground.name("hash");
-    gives!(ground.any().hset(key, "other", value("v")), true);
-    gives!(ground.any().hincrbyex(key, "n", 3, 100), 3);
-    within(ground, key, 90, 100).await?;
-    gives!(ground.any().hincrbyex(key, "n", -1, 500), 2);
-    within(ground, key, 490, 500).await?;
-    gives!(ground.any().hincrby(key, "n", 1), 3);
-    within(ground, key, 490, 500).await?;
-    gives!(ground.any().hincrbyex(key, "n", 1, 0), 4);
-    gives!(ground.any().exists(key), false);
+async fn hincrbyex_adds_and_lets_the_hash_expire(backend: &Backend) -> Outcome {
+    let key = &backend.name("hash");
+    gives!(backend.any().hset(key, "other", value("v")), true);
+    gives!(backend.any().hincrbyex(key, "n", 3, 100), 3);
+    expect_ttl(backend, key, 90, 100).await?;
+    gives!(backend.any().hincrbyex(key, "n", -1, 500), 2);
+    expect_ttl(backend, key, 490, 500).await?;
+    gives!(backend.any().hincrby(key, "n", 1), 3);
+    expect_ttl(backend, key, 490, 500).await?;
+    gives!(backend.any().hincrbyex(key, "n", 1, 0), 4);
+    gives!(backend.any().exists(key), false);
     Ok(())
 }
 
-async fn hincrbyex_does_one_thing_when_the_other_is_refused(ground: &Ground) -> Outcome {
-    let key = &ground.name("hash");
-    gives!(ground.any().hincrbyex(key, "n", 1, i64::MAX), 1);
-    gives!(ttl(ground, key), -1);
-    gives!(ground.any().hset(key, "x", value("abc")), true);
-    refused!(ground.any().hincrbyex(key, "x", 1, 100), "ERR hash value is not an integer");
-    within(ground, key, 90, 100).await?;
-    gives!(ground.any().hget(key, "x"), Some(value("abc")));
-    let string = &ground.name("string");
-    gives!(ground.any().set(string, value("v")), ());
-    refused!(ground.any().hincrbyex(string, "x", 1, 100), "WRONGTYPE");
-    within(ground, string, 90, 100).await
+async fn hincrbyex_increments_and_expires_independently(backend: &Backend) -> Outcome {
+    let key = &backend.name("hash");
+    gives!(backend.any().hincrbyex(key, "n", 1, i64::MAX), 1);
+    gives!(ttl(backend, key), -1);
+    gives!(backend.any().hset(key, "x", value("abc")), true);
+    refused!(backend.any().hincrbyex(key, "x", 1, 100), "ERR hash value is not an integer");
+    expect_ttl(backend, key, 90, 100).await?;
+    gives!(backend.any().hget(key, "x"), Some(value("abc")));
+    let string = &backend.name("string");
+    gives!(backend.any().set(string, value("v")), ());
+    refused!(backend.any().hincrbyex(string, "x", 1, 100), "WRONGTYPE");
+    expect_ttl(backend, string, 90, 100).await
 }
 
-async fn a_hash_call_refuses_another_type(ground: &Ground) -> Outcome {
-    let key = &ground.name("string");
-    gives!(ground.any().set(key, value("v")), ());
-    refused!(ground.any().hset(key, "f", value("v")), "WRONGTYPE");
-    refused!(ground.any().hget(key, "f"), "WRONGTYPE");
-    refused!(ground.any().hgetall(key), "WRONGTYPE");
-    refused!(ground.any().hdel(key, "f"), "WRONGTYPE");
-    refused!(ground.any().hlen(key), "WRONGTYPE");
-    refused!(ground.any().hincrby(key, "f", 1), "WRONGTYPE");
-    gives!(ground.any().get(key), Some(value("v")));
+async fn a_hash_call_refuses_another_type(backend: &Backend) -> Outcome {
+    let key = &backend.name("string");
+    gives!(backend.any().set(key, value("v")), ());
+    refused!(backend.any().hset(key, "f", value("v")), "WRONGTYPE");
+    refused!(backend.any().hget(key, "f"), "WRONGTYPE");
+    refused!(backend.any().hgetall(key), "WRONGTYPE");
+    refused!(backend.any().hdel(key, "f"), "WRONGTYPE");
+    refused!(backend.any().hlen(key), "WRONGTYPE");
+    refused!(backend.any().hincrby(key, "f", 1), "WRONGTYPE");
+    gives!(backend.any().get(key), Some(value("v")));
     Ok(())
 }
 
-async fn ttl(ground: &Ground, key: &str) -> Result<i64, quorate::presence::Error> {
-    let reply = ground.any().command(vec![value("TTL"), key.to_owned().into()]).await?;
+async fn ttl(backend: &Backend, key: &str) -> Result<i64, quorate::presence::Error> {
+    let reply = backend.any().command(vec![value("TTL"), key.to_owned().into()]).await?;
     Ok(if let Reply::Integer(seconds) = reply { seconds } else { -100 })
 }
 
 /// Expects that a key has so many seconds left.
-async fn within(ground: &Ground, key: &str, least: i64, most: i64) -> Outcome {
-    let seconds = ttl(ground, key).await.map_err(told)?;
-    same(
-        &format!("{seconds} s left are {least} to {most} s"),
-        (least..=most).contains(&seconds),
+async fn expect_ttl(backend: &Backend, key: &str, min: i64, max: i64) -> Outcome {
+    let seconds = ttl(backend, key).await.map_err(to_failure)?;
+    ensure_eq(
+        &format!("{seconds} s left are {min} to {max} s"),
+        (min..=max).contains(&seconds),
         true,
     )
 }

@@ -8,210 +8,216 @@ use bytes::Bytes;
 use quorate::presence::{Delivery, Subscription};
 use tokio::time::timeout;
 
-use super::ground::{PATIENCE, payload};
-use super::{Ground, checks, gives, same, told, value};
+use super::backend::{TIMEOUT, payload};
+use super::{Backend, checks, ensure_eq, gives, to_failure, value};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::wait_for;
 
 checks!(
-    a_message_reaches_every_side_and_its_own,
+    a_message_reaches_local_and_remote_subscribers,
     subscriptions_of_one_process_each_get_everything,
     a_subscription_is_in_effect_when_it_resolves,
     one_publishers_messages_keep_their_order_across_topics,
-    who_comes_late_gets_nothing_of_before,
+    a_late_subscriber_gets_no_earlier_message,
     unsubscribe_ends_all_subscriptions_of_its_presence,
-    unsubscribing_from_within_ends_it_behind_what_came,
+    unsubscribe_keeps_queued_messages,
     a_dropped_subscription_gets_nothing,
     topics_come_and_go_within_one_subscription,
-    channels_are_those_that_somebody_listens_to,
+    channels_lists_the_subscribed_topics,
     payloads_are_bytes_of_any_size,
-    a_slow_subscriber_is_told_what_it_lost,
+    a_slow_subscriber_gets_a_loss_count,
     more_listeners_than_expected_are_served,
 );
 
-async fn subscribe(ground: &Ground, number: usize, topic: &str) -> Outcome<Subscription> {
-    ground.at(number).subscribe(topic).await.map_err(told)
+async fn subscribe(backend: &Backend, number: usize, topic: &str) -> Outcome<Subscription> {
+    backend.at(number).subscribe(topic).await.map_err(to_failure)
 }
 
-async fn expect(subscription: &Subscription, topic: &str, wanted: &str) -> Outcome {
-    same(
+async fn expect(subscription: &Subscription, topic: &str, expected: &str) -> Outcome {
+    ensure_eq(
         "the next message",
         payload(subscription).await?,
-        (topic.to_owned(), Bytes::from(wanted.to_owned())),
+        (topic.to_owned(), Bytes::from(expected.to_owned())),
     )
 }
 
-async fn a_message_reaches_every_side_and_its_own(ground: &Ground) -> Outcome {
-    let topic = &ground.name("topic");
+async fn a_message_reaches_local_and_remote_subscribers(backend: &Backend) -> Outcome {
+    let topic = &backend.name("topic");
     let mut all = Vec::new();
     for number in 0..3 {
-        all.push(subscribe(ground, number, topic).await?);
+        all.push(subscribe(backend, number, topic).await?);
     }
     for number in 0..3 {
-        gives!(ground.at(number).publish(topic, Bytes::from(number.to_string())), ());
+        gives!(backend.at(number).publish(topic, Bytes::from(number.to_string())), ());
         for subscription in &all {
             expect(subscription, topic, &number.to_string()).await?;
         }
     }
-    gives!(ground.any().publish(&ground.name("nobody"), value("x")), ());
+    gives!(backend.any().publish(&backend.name("nobody"), value("x")), ());
     Ok(())
 }
 
-async fn subscriptions_of_one_process_each_get_everything(ground: &Ground) -> Outcome {
-    let topic = &ground.name("topic");
-    let (first, second) = (subscribe(ground, 0, topic).await?, subscribe(ground, 0, topic).await?);
-    gives!(ground.at(1).publish(topic, value("1")), ());
+async fn subscriptions_of_one_process_each_get_everything(backend: &Backend) -> Outcome {
+    let topic = &backend.name("topic");
+    let (first, second) =
+        (subscribe(backend, 0, topic).await?, subscribe(backend, 0, topic).await?);
+    gives!(backend.at(1).publish(topic, value("1")), ());
     for subscription in [&first, &second] {
         expect(subscription, topic, "1").await?;
     }
     drop(first);
-    gives!(ground.at(1).publish(topic, value("2")), ());
+    gives!(backend.at(1).publish(topic, value("2")), ());
     expect(&second, topic, "2").await
 }
 
-async fn a_subscription_is_in_effect_when_it_resolves(ground: &Ground) -> Outcome {
+async fn a_subscription_is_in_effect_when_it_resolves(backend: &Backend) -> Outcome {
     // A reply address that is used once, as a request over topics does it.
     for number in 0..200 {
-        let topic = &ground.name("ipc");
-        let reply = subscribe(ground, number, topic).await?;
-        gives!(ground.at(number + 1).publish(topic, value("reply")), ());
+        let topic = &backend.name("ipc");
+        let reply = subscribe(backend, number, topic).await?;
+        gives!(backend.at(number + 1).publish(topic, value("reply")), ());
         expect(&reply, topic, "reply").await?;
     }
     // A topic that was busy before any client listened, which may have been pruned.
-    let topic = &ground.name("busy");
+    let topic = &backend.name("busy");
     for number in 0..100 {
-        gives!(ground.at(number).publish(topic, value("in vain")), ());
+        gives!(backend.at(number).publish(topic, value("in vain")), ());
     }
     for number in 0..6 {
-        let late = subscribe(ground, number, topic).await?;
-        gives!(ground.at(number + 1).publish(topic, Bytes::from(number.to_string())), ());
+        let late = subscribe(backend, number, topic).await?;
+        gives!(backend.at(number + 1).publish(topic, Bytes::from(number.to_string())), ());
         // What another process had published before, and was on its way when this one subscribed, may come too.
-        let mut found = payload(&late).await?.1;
-        let wanted = number.to_string();
-        while found != wanted {
-            let is_earlier = (0..number).any(|earlier| found == earlier.to_string());
-            let what = format!("whether {found:?}, heard before {wanted:?}, is of before");
-            same(&what, is_earlier || found == "in vain", true)?;
-            found = payload(&late).await?.1;
+        let mut received = payload(&late).await?.1;
+        let expected = number.to_string();
+        while received != expected {
+            let is_earlier = (0..number).any(|earlier| received == earlier.to_string());
+            let label = format!("whether {received:?}, heard before {expected:?}, is of before");
+            ensure_eq(&label, is_earlier || received == "in vain", true)?;
+            received = payload(&late).await?.1;
         }
     }
     Ok(())
 }
 
-async fn one_publishers_messages_keep_their_order_across_topics(ground: &Ground) -> Outcome {
-    let topics = [ground.name("order"), ground.name("order"), ground.name("order")];
-    let wide = ground.at(0).listen();
+async fn one_publishers_messages_keep_their_order_across_topics(backend: &Backend) -> Outcome {
+    let topics = [backend.name("order"), backend.name("order"), backend.name("order")];
+    let listener = backend.at(0).listen();
     for topic in &topics {
-        wide.add(topic).await.map_err(told)?;
+        listener.add(topic).await.map_err(to_failure)?;
     }
     for number in 0..1_000 {
         for topic in &topics {
-            gives!(ground.at(1).publish(topic, Bytes::from(number.to_string())), ());
+            gives!(backend.at(1).publish(topic, Bytes::from(number.to_string())), ());
         }
     }
     for number in 0..1_000 {
         for topic in &topics {
-            expect(&wide, topic, &number.to_string()).await?;
+            expect(&listener, topic, &number.to_string()).await?;
         }
     }
     Ok(())
 }
 
-async fn who_comes_late_gets_nothing_of_before(ground: &Ground) -> Outcome {
+async fn a_late_subscriber_gets_no_earlier_message(backend: &Backend) -> Outcome {
     for number in 0..3 {
         // Another for each: what one side has published may still be on its way when the next one subscribes.
-        let topic = &ground.name("topic");
-        gives!(ground.at(number).publish(topic, value("early")), ());
-        let late = subscribe(ground, number, topic).await?;
-        gives!(ground.at(number).publish(topic, value("late")), ());
+        let topic = &backend.name("topic");
+        gives!(backend.at(number).publish(topic, value("early")), ());
+        let late = subscribe(backend, number, topic).await?;
+        gives!(backend.at(number).publish(topic, value("late")), ());
         expect(&late, topic, "late").await?;
     }
     Ok(())
 }
 
-async fn unsubscribe_ends_all_subscriptions_of_its_presence(ground: &Ground) -> Outcome {
-    let (topic, other) = (&ground.name("topic"), &ground.name("topic"));
-    let (first, second) = (subscribe(ground, 0, topic).await?, subscribe(ground, 0, topic).await?);
-    let wide = ground.at(0).listen();
-    wide.add(topic).await.map_err(told)?;
-    wide.add(other).await.map_err(told)?;
-    gives!(ground.at(0).unsubscribe(topic), ());
-    gives!(ground.at(0).unsubscribe(topic), ());
-    gives!(ground.at(0).unsubscribe(&ground.name("never")), ());
+async fn unsubscribe_ends_all_subscriptions_of_its_presence(backend: &Backend) -> Outcome {
+    let (topic, other) = (&backend.name("topic"), &backend.name("topic"));
+    let (first, second) =
+        (subscribe(backend, 0, topic).await?, subscribe(backend, 0, topic).await?);
+    let listener = backend.at(0).listen();
+    listener.add(topic).await.map_err(to_failure)?;
+    listener.add(other).await.map_err(to_failure)?;
+    gives!(backend.at(0).unsubscribe(topic), ());
+    gives!(backend.at(0).unsubscribe(topic), ());
+    gives!(backend.at(0).unsubscribe(&backend.name("never")), ());
     for subscription in [&first, &second] {
-        let next = timeout(PATIENCE, subscription.next()).await;
-        same("the end", next.map_err(|_| Failure::new("it does not end"))?, None)?;
+        let next = timeout(TIMEOUT, subscription.next()).await;
+        ensure_eq("the end", next.map_err(|_| Failure::new("it does not end"))?, None)?;
     }
-    gives!(ground.at(1).publish(topic, value("1")), ());
-    gives!(ground.at(1).publish(other, value("2")), ());
-    expect(&wide, other, "2").await?;
+    gives!(backend.at(1).publish(topic, value("1")), ());
+    gives!(backend.at(1).publish(other, value("2")), ());
+    expect(&listener, other, "2").await?;
     // It can be subscribed to again.
-    let again = subscribe(ground, 0, topic).await?;
-    gives!(ground.at(1).publish(topic, value("3")), ());
+    let again = subscribe(backend, 0, topic).await?;
+    gives!(backend.at(1).publish(topic, value("3")), ());
     expect(&again, topic, "3").await
 }
 
-async fn unsubscribing_from_within_ends_it_behind_what_came(ground: &Ground) -> Outcome {
-    let topic = &ground.name("topic");
-    let (one, two) = (subscribe(ground, 0, topic).await?, subscribe(ground, 0, topic).await?);
+async fn unsubscribe_keeps_queued_messages(backend: &Backend) -> Outcome {
+    let topic = &backend.name("topic");
+    let (one, two) = (subscribe(backend, 0, topic).await?, subscribe(backend, 0, topic).await?);
     for number in 0..3 {
-        gives!(ground.at(0).publish(topic, Bytes::from(number.to_string())), ());
+        gives!(backend.at(0).publish(topic, Bytes::from(number.to_string())), ());
     }
     expect(&one, topic, "0").await?;
     expect(&one, topic, "1").await?;
     expect(&one, topic, "2").await?;
-    gives!(ground.at(0).unsubscribe(topic), ());
+    gives!(backend.at(0).unsubscribe(topic), ());
     // What had come when the first of them ended both is still there for the other.
     for number in 0..3 {
         expect(&two, topic, &number.to_string()).await?;
     }
-    same("the end", two.next().await, None)
+    ensure_eq("the end", two.next().await, None)
 }
 
-async fn a_dropped_subscription_gets_nothing(ground: &Ground) -> Outcome {
-    let topic = &ground.name("topic");
-    let subscription = subscribe(ground, 0, topic).await?;
-    same("it is listed", ground.any().channels(topic).await.map_err(told)?, vec![topic.clone()])?;
+async fn a_dropped_subscription_gets_nothing(backend: &Backend) -> Outcome {
+    let topic = &backend.name("topic");
+    let subscription = subscribe(backend, 0, topic).await?;
+    ensure_eq(
+        "it is listed",
+        backend.any().channels(topic).await.map_err(to_failure)?,
+        vec![topic.clone()],
+    )?;
     drop(subscription);
-    unlisted(ground, topic).await
+    wait_until_unlisted(backend, topic).await
 }
 
-async fn topics_come_and_go_within_one_subscription(ground: &Ground) -> Outcome {
-    let (a, b) = (&ground.name("topic"), &ground.name("topic"));
-    let wide = ground.at(0).listen();
-    same("nothing is there", wide.try_next(), None)?;
-    wide.add(a).await.map_err(told)?;
-    wide.add(a).await.map_err(told)?;
-    wide.add(b).await.map_err(told)?;
-    let mut topics = wide.topics();
+async fn topics_come_and_go_within_one_subscription(backend: &Backend) -> Outcome {
+    let (a, b) = (&backend.name("topic"), &backend.name("topic"));
+    let listener = backend.at(0).listen();
+    ensure_eq("nothing is there", listener.try_next(), None)?;
+    listener.add(a).await.map_err(to_failure)?;
+    listener.add(a).await.map_err(to_failure)?;
+    listener.add(b).await.map_err(to_failure)?;
+    let mut topics = listener.topics();
     topics.sort();
-    same("topics", topics, vec![a.clone(), b.clone()])?;
-    gives!(ground.at(1).publish(a, value("1")), ());
-    expect(&wide, a, "1").await?;
-    same("it was there", wide.remove(a), true)?;
-    same("it was not there", wide.remove(a), false)?;
-    gives!(ground.at(1).publish(a, value("2")), ());
-    gives!(ground.at(1).publish(b, value("3")), ());
-    expect(&wide, b, "3").await?;
+    ensure_eq("topics", topics, vec![a.clone(), b.clone()])?;
+    gives!(backend.at(1).publish(a, value("1")), ());
+    expect(&listener, a, "1").await?;
+    ensure_eq("it was there", listener.remove(a), true)?;
+    ensure_eq("it was not there", listener.remove(a), false)?;
+    gives!(backend.at(1).publish(a, value("2")), ());
+    gives!(backend.at(1).publish(b, value("3")), ());
+    expect(&listener, b, "3").await?;
     for number in 0..20 {
-        wide.remove(b);
-        wide.add(b).await.map_err(told)?;
-        gives!(ground.at(number).publish(b, Bytes::from(number.to_string())), ());
-        expect(&wide, b, &number.to_string()).await?;
+        listener.remove(b);
+        listener.add(b).await.map_err(to_failure)?;
+        gives!(backend.at(number).publish(b, Bytes::from(number.to_string())), ());
+        expect(&listener, b, &number.to_string()).await?;
     }
     Ok(())
 }
 
-async fn channels_are_those_that_somebody_listens_to(ground: &Ground) -> Outcome {
-    let name = ground.name("chan");
+async fn channels_lists_the_subscribed_topics(backend: &Backend) -> Outcome {
+    let name = backend.name("chan");
     let topics: Vec<String> =
         ["p:a", "p:b", "q:c", "p:ü"].iter().map(|end| format!("{name}:{end}")).collect();
     let mut all = Vec::new();
     for (number, topic) in topics.iter().enumerate() {
-        all.push(subscribe(ground, number, topic).await?);
+        all.push(subscribe(backend, number, topic).await?);
     }
-    all.push(subscribe(ground, 1, &format!("{name}:p:a")).await?);
-    for (pattern, wanted) in [
+    all.push(subscribe(backend, 1, &format!("{name}:p:a")).await?);
+    for (pattern, expected) in [
         ("p:*", vec!["p:a", "p:b", "p:ü"]),
         ("?:[ac]", vec!["p:a", "q:c"]),
         ("p:a", vec!["p:a"]),
@@ -220,47 +226,47 @@ async fn channels_are_those_that_somebody_listens_to(ground: &Ground) -> Outcome
         ("*c", vec!["q:c"]),
         ("p:[^a]", vec!["p:b"]),
     ] {
-        let wanted: Vec<String> = wanted.iter().map(|end| format!("{name}:{end}")).collect();
+        let expected: Vec<String> = expected.iter().map(|end| format!("{name}:{end}")).collect();
         let pattern = format!("{name}:{pattern}");
         for number in 0..3 {
-            gives!(ground.at(number).channels(&pattern), wanted.clone());
+            gives!(backend.at(number).channels(&pattern), expected.clone());
         }
     }
     drop(all);
     for topic in &topics {
-        unlisted(ground, topic).await?;
+        wait_until_unlisted(backend, topic).await?;
     }
     Ok(())
 }
 
-async fn payloads_are_bytes_of_any_size(ground: &Ground) -> Outcome {
-    let topic = &ground.name("späße ☃ 🎲 \0\r\n");
-    let subscription = subscribe(ground, 0, topic).await?;
+async fn payloads_are_bytes_of_any_size(backend: &Backend) -> Outcome {
+    let topic = &backend.name("späße ☃ 🎲 \0\r\n");
+    let subscription = subscribe(backend, 0, topic).await?;
     let all: Vec<u8> = (0..=255).collect();
     for payload in [Bytes::new(), all.into(), "☃".into(), vec![7; 3_000_000].into(), value("small")]
     {
-        gives!(ground.at(1).publish(topic, payload.clone()), ());
-        let (found_topic, found) = super::ground::payload(&subscription).await?;
-        same("the topic", &found_topic, topic)?;
-        same(&format!("a payload of {} bytes", payload.len()), found == payload, true)?;
+        gives!(backend.at(1).publish(topic, payload.clone()), ());
+        let (found_topic, received) = super::backend::payload(&subscription).await?;
+        ensure_eq("the topic", &found_topic, topic)?;
+        ensure_eq(&format!("a payload of {} bytes", payload.len()), received == payload, true)?;
     }
     Ok(())
 }
 
-async fn a_slow_subscriber_is_told_what_it_lost(ground: &Ground) -> Outcome {
-    let topic = &ground.name("flood");
-    let (slow, quick) = (subscribe(ground, 0, topic).await?, subscribe(ground, 0, topic).await?);
+async fn a_slow_subscriber_gets_a_loss_count(backend: &Backend) -> Outcome {
+    let topic = &backend.name("flood");
+    let (slow, quick) = (subscribe(backend, 0, topic).await?, subscribe(backend, 0, topic).await?);
     for number in 0_u64..60 {
         let mut payload = vec![0; 1_000_000];
         payload.splice(..8, number.to_be_bytes());
-        gives!(ground.at(0).publish(topic, payload.into()), ());
+        gives!(backend.at(0).publish(topic, payload.into()), ());
         payload_number(&quick).await?;
     }
-    gives!(ground.at(0).publish(topic, value("the end.")), ());
+    gives!(backend.at(0).publish(topic, value("the end.")), ());
     let (mut lost, mut got, mut last) = (0, 0, None);
     loop {
         let next =
-            timeout(PATIENCE, slow.next()).await.map_err(|_| Failure::new("nothing comes"))?;
+            timeout(TIMEOUT, slow.next()).await.map_err(|_| Failure::new("nothing comes"))?;
         match next {
             Some(Delivery::Lost { count }) => {
                 lost += count.ok_or_else(|| Failure::new("nobody knows how many are missing"))?;
@@ -268,13 +274,13 @@ async fn a_slow_subscriber_is_told_what_it_lost(ground: &Ground) -> Outcome {
             Some(Delivery::Message(message)) if message.payload == "the end." => break,
             Some(Delivery::Message(message)) => {
                 let number = first_number(&message.payload);
-                same("order", last < number, true)?;
+                ensure_eq("order", last < number, true)?;
                 (got, last) = (got + 1, number);
             }
             None => return Err(Failure::new("it has ended")),
         }
     }
-    same(
+    ensure_eq(
         &format!("{got} came and {lost} are missing"),
         (got + lost, lost > 0 && got > 0),
         (60, true),
@@ -289,24 +295,31 @@ fn first_number(payload: &Bytes) -> Option<u64> {
     payload.first_chunk().map(|bytes| u64::from_be_bytes(*bytes))
 }
 
-async fn more_listeners_than_expected_are_served(ground: &Ground) -> Outcome {
-    let topic = &ground.name("topic");
-    ground.at(0).set_max_listeners(2);
+async fn more_listeners_than_expected_are_served(backend: &Backend) -> Outcome {
+    let topic = &backend.name("topic");
+    backend.at(0).set_max_listeners(2);
     let mut all = Vec::new();
     for _ in 0..5 {
-        all.push(subscribe(ground, 0, topic).await?);
+        all.push(subscribe(backend, 0, topic).await?);
     }
-    ground.at(0).set_max_listeners(0);
-    gives!(ground.at(1).publish(topic, value("1")), ());
+    backend.at(0).set_max_listeners(0);
+    gives!(backend.at(1).publish(topic, value("1")), ());
     for subscription in &all {
         expect(subscription, topic, "1").await?;
     }
     Ok(())
 }
 
-async fn unlisted(ground: &Ground, topic: &str) -> Outcome {
+async fn wait_until_unlisted(backend: &Backend, topic: &str) -> Outcome {
     wait_for("a topic to be listed no more", Duration::from_secs(20), || async {
-        match ground.any().channels("*").await.map_err(told)?.iter().any(|listed| listed == topic) {
+        match backend
+            .any()
+            .channels("*")
+            .await
+            .map_err(to_failure)?
+            .iter()
+            .any(|listed| listed == topic)
+        {
             false => Ok(()),
             true => Err(Failure::new("it is still listed")),
         }

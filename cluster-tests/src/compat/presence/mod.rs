@@ -3,8 +3,8 @@
 //! Owns: the list of checks, and how they ask. Does not own: programs; what is started stands in `ground`.
 //! Invariant: a check knows only the trait, and passes on a real redis-server, which proves it right.
 
+pub mod backend;
 pub mod clustered;
-pub mod ground;
 mod hashes;
 mod leaderboards;
 mod lists;
@@ -20,21 +20,21 @@ use std::pin::Pin;
 use bytes::Bytes;
 use quorate::presence::Error;
 
-pub use self::ground::Ground;
+pub use self::backend::Backend;
 use crate::harness::failure::{Failure, Outcome};
 
 /// A check under way.
-pub type Running<'a> = Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>;
+pub type CheckFuture<'a> = Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>;
 
 /// A check, by its name.
-pub type Check = (&'static str, for<'a> fn(&'a Ground) -> Running<'a>);
+pub type Check = (&'static str, for<'a> fn(&'a Backend) -> CheckFuture<'a>);
 
 /// Names asynchronous functions of a [`Ground`] as checks.
 macro_rules! checks {
     ($($name:ident),+ $(,)?) => {
         /// The checks of this file.
         pub(super) const CHECKS: &[super::Check] =
-            &[$((stringify!($name), |ground| Box::pin($name(ground)))),+];
+            &[$((stringify!($name), |backend| Box::pin($name(backend)))),+];
     };
 }
 use checks;
@@ -70,28 +70,28 @@ pub fn all() -> Vec<Check> {
     .concat()
 }
 
-fn is_given<T: PartialEq + Debug>(call: &str, found: Result<T, Error>, wanted: T) -> Outcome {
-    match found {
-        Ok(found) if found == wanted => Ok(()),
-        found => Err(Failure::new(cut(format!("{call} gave {found:?}, not {wanted:?}")))),
+fn is_given<T: PartialEq + Debug>(call: &str, actual: Result<T, Error>, expected: T) -> Outcome {
+    match actual {
+        Ok(actual) if actual == expected => Ok(()),
+        actual => Err(Failure::new(truncate(format!("{call} gave {actual:?}, not {expected:?}")))),
     }
 }
 
-fn is_refused<T: Debug>(call: &str, found: Result<T, Error>, wanted: &str) -> Outcome {
-    match found {
-        Err(Error::Refused { text }) if text.starts_with(wanted) => Ok(()),
-        found => {
-            Err(Failure::new(cut(format!("{call} gave {found:?}, not a refusal as {wanted}"))))
-        }
+fn is_refused<T: Debug>(call: &str, actual: Result<T, Error>, expected: &str) -> Outcome {
+    match actual {
+        Err(Error::Refused { text }) if text.starts_with(expected) => Ok(()),
+        actual => Err(Failure::new(truncate(format!(
+            "{call} gave {actual:?}, not a refusal as {expected}"
+        )))),
     }
 }
 
-fn same<T: PartialEq + Debug>(what: &str, found: T, wanted: T) -> Outcome {
-    is_given(what, Ok(found), wanted)
+fn ensure_eq<T: PartialEq + Debug>(label: &str, actual: T, expected: T) -> Outcome {
+    is_given(label, Ok(actual), expected)
 }
 
 /// Keeps a failure with a large value readable.
-fn cut(text: String) -> String {
+fn truncate(text: String) -> String {
     text.chars().take(2_000).collect()
 }
 
@@ -106,6 +106,6 @@ fn value(text: &'static str) -> Bytes {
 }
 
 /// What is wrong with a call, for a check that goes on only if it is well.
-fn told(error: Error) -> Failure {
+fn to_failure(error: Error) -> Failure {
     Failure::new(error.to_string())
 }

@@ -12,8 +12,8 @@ use quorate::command::Reply;
 use quorate::presence::{Delivery, Error, Presence, RedisConfig, RedisPresence, Subscription};
 use tokio::time::timeout;
 
-use super::ground::{PATIENCE, payload};
-use super::{gives, same, told, value};
+use super::backend::{TIMEOUT, payload};
+use super::{ensure_eq, gives, to_failure, value};
 use crate::harness::client::Client;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{RedisServer, free_addresses, wait_for};
@@ -23,13 +23,13 @@ use crate::harness::process::{RedisServer, free_addresses, wait_for};
 /// # Errors
 /// When its address cannot be used.
 pub fn presences(config: &RedisConfig, count: usize) -> Outcome<Vec<Arc<dyn Presence>>> {
-    let open = || RedisPresence::open(config).map_err(told);
+    let open = || RedisPresence::open(config).map_err(to_failure);
     (0..count).map(|_| Ok(Arc::new(open()?) as Arc<dyn Presence>)).collect()
 }
 
 /// The settings for a server without secrets.
 #[must_use]
-pub fn at(address: SocketAddr) -> RedisConfig {
+pub fn config_for(address: SocketAddr) -> RedisConfig {
     RedisConfig::at(format!("redis://{address}"))
 }
 
@@ -40,8 +40,8 @@ pub fn at(address: SocketAddr) -> RedisConfig {
 pub async fn start_cluster(program: &Path) -> Outcome<RedisServer> {
     let address = free_addresses(1)?.first().copied().ok_or_else(|| Failure::new("no port"))?;
     let bus = free_addresses(1)?.first().map(SocketAddr::port).unwrap_or_default().to_string();
-    let more = ["--cluster-enabled", "yes", "--cluster-port", &bus];
-    let server = RedisServer::start_at(program, address, &more).await?;
+    let args = ["--cluster-enabled", "yes", "--cluster-port", &bus];
+    let server = RedisServer::start_at(program, address, &args).await?;
     let mut client = Client::connect(address).await?;
     client.ask("CLUSTER ADDSLOTSRANGE 0 16383").await?;
     wait_for("the cluster to take its slots", Duration::from_secs(20), || async {
@@ -55,22 +55,22 @@ pub async fn start_cluster(program: &Path) -> Outcome<RedisServer> {
 /// Runs a check by its number; none when there is no such check.
 pub async fn run(number: usize, program: &Path) -> Option<(&'static str, Outcome)> {
     Some(match number {
-        0 => ("a_broken_connection_is_made_again_and_told", broken(program).await),
-        1 => ("a_restarted_server_is_found_again", restarted(program).await),
-        2 => ("a_server_that_is_away_is_told_in_time", away().await),
+        0 => ("a_broken_connection_is_made_again_and_told", broken_connection(program).await),
+        1 => ("a_restarted_server_is_found_again", server_restart(program).await),
+        2 => ("a_server_that_is_away_is_told_in_time", server_down().await),
         3 => ("passwords_and_databases_hold", passwords(program).await),
-        4 => ("settings_that_cannot_be_used_are_refused", settings()),
+        4 => ("settings_that_cannot_be_used_are_refused", invalid_settings()),
         5 => ("tls_proves_the_server", tls(program).await),
         _ => return None,
     })
 }
 
 /// Waits for the news that some messages are missing.
-async fn told_of_a_loss(listener: &Subscription) -> Outcome {
+async fn wait_for_loss(listener: &Subscription) -> Outcome {
     loop {
-        let next = timeout(PATIENCE, listener.next()).await;
+        let next = timeout(TIMEOUT, listener.next()).await;
         match next.map_err(|_| Failure::new("nobody tells of the loss"))? {
-            Some(Delivery::Lost { count }) => return same("the count", count, None),
+            Some(Delivery::Lost { count }) => return ensure_eq("the count", count, None),
             Some(Delivery::Message(_)) => {}
             None => return Err(Failure::new("it has ended")),
         }
@@ -78,9 +78,9 @@ async fn told_of_a_loss(listener: &Subscription) -> Outcome {
 }
 
 /// Waits until the server knows a topic again.
-async fn listed(presence: &dyn Presence, topic: &str) -> Outcome {
+async fn wait_until_listed(presence: &dyn Presence, topic: &str) -> Outcome {
     wait_for("a topic to be subscribed to again", Duration::from_secs(30), || async {
-        let listed = presence.channels("*").await.map_err(told)?;
+        let listed = presence.channels("*").await.map_err(to_failure)?;
         if listed.iter().any(|name| name == topic) {
             Ok(())
         } else {
@@ -90,21 +90,21 @@ async fn listed(presence: &dyn Presence, topic: &str) -> Outcome {
     .await
 }
 
-async fn broken(program: &Path) -> Outcome {
+async fn broken_connection(program: &Path) -> Outcome {
     let server = RedisServer::start(program).await?;
-    let presence = RedisPresence::open(&at(server.address)).map_err(told)?;
-    let (one, two) = (presence.subscribe("one").await.map_err(told)?, presence.listen());
-    two.add("two").await.map_err(told)?;
+    let presence = RedisPresence::open(&config_for(server.address)).map_err(to_failure)?;
+    let (one, two) = (presence.subscribe("one").await.map_err(to_failure)?, presence.listen());
+    two.add("two").await.map_err(to_failure)?;
     let mut admin = Client::connect(server.address).await?;
     for round in 0..3 {
         admin.ask("CLIENT KILL TYPE pubsub").await?;
-        told_of_a_loss(&one).await?;
-        told_of_a_loss(&two).await?;
-        listed(&presence, "one").await?;
-        listed(&presence, "two").await?;
+        wait_for_loss(&one).await?;
+        wait_for_loss(&two).await?;
+        wait_until_listed(&presence, "one").await?;
+        wait_until_listed(&presence, "two").await?;
         for (topic, listener) in [("one", &one), ("two", &two)] {
             gives!(presence.publish(topic, Bytes::from(round.to_string())), ());
-            same("the message", payload(listener).await?.1, Bytes::from(round.to_string()))?;
+            ensure_eq("the message", payload(listener).await?.1, Bytes::from(round.to_string()))?;
         }
         gives!(presence.set("k", value("v")), ());
         admin.ask("CLIENT KILL TYPE normal SKIPME yes").await?;
@@ -127,19 +127,21 @@ async fn broken(program: &Path) -> Outcome {
         .await?;
         admin.ask("CLIENT KILL TYPE normal SKIPME yes").await.map(drop)
     };
-    let (waited, killed) = tokio::join!(timeout(PATIENCE, waiting), killed);
+    let (waited, killed) = tokio::join!(timeout(TIMEOUT, waiting), killed);
     killed?;
     match waited.map_err(|_| Failure::new("a wait on a broken connection goes on"))? {
-        Err(error @ Error::Unknown { .. }) => same("its effect", error.effect_is_none(), false),
+        Err(error @ Error::Unknown { .. }) => {
+            ensure_eq("its effect", error.effect_is_none(), false)
+        }
         other => Err(Failure::new(format!("{other:?} of a wait on a broken connection"))),
     }
 }
 
-async fn restarted(program: &Path) -> Outcome {
+async fn server_restart(program: &Path) -> Outcome {
     let server = RedisServer::start(program).await?;
     let address = server.address;
-    let presence = RedisPresence::open(&at(address)).map_err(told)?;
-    let listener = presence.subscribe("news").await.map_err(told)?;
+    let presence = RedisPresence::open(&config_for(address)).map_err(to_failure)?;
+    let listener = presence.subscribe("news").await.map_err(to_failure)?;
     gives!(presence.set("k", value("v")), ());
     drop(server);
     let call = presence.get("k");
@@ -148,21 +150,21 @@ async fn restarted(program: &Path) -> Outcome {
         tokio::time::sleep(Duration::from_millis(500)).await;
         RedisServer::start_at(program, address, &[]).await
     };
-    let (found, server) = tokio::join!(call, restart);
+    let (read, server) = tokio::join!(call, restart);
     let _server = server?;
-    same("a read across the restart", found, Ok(None))?;
-    told_of_a_loss(&listener).await?;
-    listed(&presence, "news").await?;
+    ensure_eq("a read across the restart", read, Ok(None))?;
+    wait_for_loss(&listener).await?;
+    wait_until_listed(&presence, "news").await?;
     gives!(presence.publish("news", value("again")), ());
-    same("the message", payload(&listener).await?.1, value("again"))?;
+    ensure_eq("the message", payload(&listener).await?.1, value("again"))?;
     gives!(presence.incr("n"), 1);
     Ok(())
 }
 
-async fn away() -> Outcome {
+async fn server_down() -> Outcome {
     let address = free_addresses(1)?.first().copied().ok_or_else(|| Failure::new("no port"))?;
-    let config = RedisConfig { patience: Duration::from_millis(300), ..at(address) };
-    let presence = RedisPresence::open(&config).map_err(told)?;
+    let config = RedisConfig { patience: Duration::from_millis(300), ..config_for(address) };
+    let presence = RedisPresence::open(&config).map_err(to_failure)?;
     for failed in [
         presence.incr("n").await.map(drop),
         presence.brpop(&["l"], None).await.map(drop),
@@ -181,31 +183,31 @@ async fn away() -> Outcome {
 async fn passwords(program: &Path) -> Outcome {
     let address = free_addresses(1)?.first().copied().ok_or_else(|| Failure::new("no port"))?;
     let server = RedisServer::start(program).await?;
-    let plain = RedisPresence::open(&at(server.address)).map_err(told)?;
-    let ask =
+    let plain = RedisPresence::open(&config_for(server.address)).map_err(to_failure)?;
+    let command =
         |text: &str| plain.command(text.split(' ').map(|word| word.to_owned().into()).collect());
-    gives!(ask("ACL SETUSER game on >secret ~* &* +@all"), Reply::Ok);
-    gives!(ask("ACL SETUSER default on resetpass >other"), Reply::Ok);
-    let of_user = RedisConfig {
+    gives!(command("ACL SETUSER game on >secret ~* &* +@all"), Reply::Ok);
+    gives!(command("ACL SETUSER default on resetpass >other"), Reply::Ok);
+    let user_config = RedisConfig {
         username: Some("game".to_owned()),
         password: Some("secret".to_owned()),
         database: Some(3),
-        ..at(server.address)
+        ..config_for(server.address)
     };
-    same("it is not shown", format!("{of_user:?}").contains("secret"), false)?;
+    ensure_eq("it is not shown", format!("{user_config:?}").contains("secret"), false)?;
     let by_address = RedisConfig::at(format!("redis://:other@{}/3", server.address));
-    let (user, default) = (open(&of_user)?, open(&by_address)?);
+    let (user, default) = (open(&user_config)?, open(&by_address)?);
     gives!(user.set("k", value("v")), ());
     gives!(default.get("k"), Some(value("v")));
     let other = RedisConfig { database: Some(4), ..by_address };
     gives!(open(&other)?.get("k"), None);
-    let listener = user.subscribe("t").await.map_err(told)?;
+    let listener = user.subscribe("t").await.map_err(to_failure)?;
     gives!(default.publish("t", value("m")), ());
-    same("the message", payload(&listener).await?.1, value("m"))?;
+    ensure_eq("the message", payload(&listener).await?.1, value("m"))?;
     let wrong = RedisConfig {
         password: Some("wrong".to_owned()),
         patience: Duration::from_millis(200),
-        ..of_user
+        ..user_config
     };
     match open(&wrong)?.get("k").await {
         Err(Error::Unavailable { text, .. })
@@ -216,10 +218,10 @@ async fn passwords(program: &Path) -> Outcome {
 }
 
 fn open(config: &RedisConfig) -> Outcome<RedisPresence> {
-    RedisPresence::open(config).map_err(told)
+    RedisPresence::open(config).map_err(to_failure)
 }
 
-fn settings() -> Outcome {
+fn invalid_settings() -> Outcome {
     let two = vec!["redis://a".to_owned(), "redis://b".to_owned()];
     let default = RedisConfig::default;
     for wrong in [
@@ -240,16 +242,16 @@ fn settings() -> Outcome {
 
 async fn tls(program: &Path) -> Outcome {
     let folder = tempfile::tempdir()?;
-    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]);
-    let made = made.map_err(|error| Failure::new(error.to_string()))?;
+    let identity = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]);
+    let identity = identity.map_err(|error| Failure::new(error.to_string()))?;
     let (certificate, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
-    std::fs::write(&certificate, made.cert.pem())?;
-    std::fs::write(&key, made.signing_key.serialize_pem())?;
+    std::fs::write(&certificate, identity.cert.pem())?;
+    std::fs::write(&key, identity.signing_key.serialize_pem())?;
     let ports = free_addresses(2)?;
     let [plain, secured] = ports.as_slice() else { return Err(Failure::new("no ports")) };
     let (tls_port, certificate) = (secured.port().to_string(), certificate.display().to_string());
     let key = key.display().to_string();
-    let more = [
+    let args = [
         "--tls-port",
         &tls_port,
         "--tls-cert-file",
@@ -261,17 +263,18 @@ async fn tls(program: &Path) -> Outcome {
         "--tls-auth-clients",
         "no",
     ];
-    let _server = RedisServer::start_at(program, *plain, &more).await?;
+    let _server = RedisServer::start_at(program, *plain, &args).await?;
     let address = format!("rediss://localhost:{tls_port}");
     let trusting =
-        RedisConfig { root_certificate: Some(made.cert.pem()), ..RedisConfig::at(&address) };
+        RedisConfig { root_certificate: Some(identity.cert.pem()), ..RedisConfig::at(&address) };
     let presence = open(&trusting)?;
     gives!(presence.set("k", value("v")), ());
-    let listener = presence.subscribe("t").await.map_err(told)?;
+    let listener = presence.subscribe("t").await.map_err(to_failure)?;
     gives!(presence.publish("t", value("m")), ());
-    same("the message", payload(&listener).await?.1, value("m"))?;
-    let wary = RedisConfig { patience: Duration::from_millis(200), ..RedisConfig::at(&address) };
-    match open(&wary)?.get("k").await {
+    ensure_eq("the message", payload(&listener).await?.1, value("m"))?;
+    let untrusting =
+        RedisConfig { patience: Duration::from_millis(200), ..RedisConfig::at(&address) };
+    match open(&untrusting)?.get("k").await {
         Err(Error::Unavailable { .. }) => Ok(()),
         other => Err(Failure::new(format!("{other:?} of a server that nobody vouches for"))),
     }

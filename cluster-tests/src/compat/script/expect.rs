@@ -65,15 +65,15 @@ pub enum Shape {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     /// Element by element.
-    Kept,
+    Exact,
     /// Any order.
-    Free,
+    Any,
     /// Any order of pairs, as in a flat list of fields and values.
-    FreePairs,
+    AnyPairs,
 }
 
 impl Shape {
-    fn fits(self, reply: &Reply) -> bool {
+    fn matches(self, reply: &Reply) -> bool {
         match self {
             Self::Anything => true,
             Self::Simple => matches!(reply, Reply::Simple(_)),
@@ -94,7 +94,7 @@ impl Expected {
         match self {
             Self::Exact(exact) => exact == reply,
             Self::Any(shape, name) => {
-                if shape.fits(reply)
+                if shape.matches(reply)
                     && let Some(name) = name
                 {
                     let bytes = match reply.integer() {
@@ -103,7 +103,7 @@ impl Expected {
                     };
                     captures.insert(name.clone(), bytes);
                 }
-                shape.fits(reply)
+                shape.matches(reply)
             }
             Self::Between(low, high) => {
                 reply.integer().is_some_and(|n| (*low..=*high).contains(&n))
@@ -111,17 +111,18 @@ impl Expected {
             Self::Like(shape, pattern) => {
                 let text = reply.error_text().map(String::into_bytes);
                 let text = text.as_deref().or(reply.bytes());
-                shape.fits(reply) && text.is_some_and(|text| like(pattern.as_bytes(), text))
+                shape.matches(reply)
+                    && text.is_some_and(|text| glob_match(pattern.as_bytes(), text))
             }
             Self::List { shape, order, items, open } => {
                 let elements = reply.elements().unwrap_or_default();
-                shape.fits(reply) && list_accepts(*order, items, *open, elements, captures)
+                shape.matches(reply) && list_accepts(*order, items, *open, elements, captures)
             }
             Self::Map { pairs, open } => {
                 let Reply::Map(entries) = reply else { return false };
                 let expected: Vec<_> = pairs.iter().map(|(k, v)| [k, v]).collect();
                 let entries: Vec<_> = entries.iter().map(|(k, v)| [k, v]).collect();
-                free_accepts(&expected, *open, &entries, captures)
+                unordered_accepts(&expected, *open, &entries, captures)
             }
             Self::Closed | Self::Nothing => false,
         }
@@ -136,57 +137,57 @@ fn list_accepts(
     captures: &mut Captures,
 ) -> bool {
     match order {
-        Order::Kept => {
+        Order::Exact => {
             (items.len() == elements.len() || (open && items.len() < elements.len()))
                 && items.iter().zip(elements).all(|(item, element)| item.accepts(element, captures))
         }
-        Order::Free => {
+        Order::Any => {
             let items: Vec<_> = items.iter().map(|item| [item]).collect();
             let elements: Vec<_> = elements.iter().map(|element| [element]).collect();
-            free_accepts(&items, open, &elements, captures)
+            unordered_accepts(&items, open, &elements, captures)
         }
-        Order::FreePairs => {
+        Order::AnyPairs => {
             let (items, odd_items) = items.as_chunks::<2>();
             let (elements, odd_elements) = elements.as_chunks::<2>();
             let items: Vec<_> = items.iter().map(|[a, b]| [a, b]).collect();
             let elements: Vec<_> = elements.iter().map(|[a, b]| [a, b]).collect();
             odd_items.is_empty()
                 && odd_elements.is_empty()
-                && free_accepts(&items, open, &elements, captures)
+                && unordered_accepts(&items, open, &elements, captures)
         }
     }
 }
 
 /// Finds for each expected group an element group of its own. Expectations are tried in the order of the
 /// script, so that one with more freedom should stand behind one with less.
-fn free_accepts<const N: usize>(
+fn unordered_accepts<const N: usize>(
     expected: &[[&Expected; N]],
     open: bool,
-    found: &[[&Reply; N]],
+    actual: &[[&Reply; N]],
     captures: &mut Captures,
 ) -> bool {
-    let mut left: Vec<_> = found.to_vec();
+    let mut unmatched: Vec<_> = actual.to_vec();
     for group in expected {
         let fits = |candidate: &[&Reply; N], captures: &mut Captures| {
             group.iter().zip(candidate).all(|(item, reply)| item.accepts(reply, captures))
         };
-        let Some(place) = left.iter().position(|candidate| fits(candidate, captures)) else {
+        let Some(index) = unmatched.iter().position(|candidate| fits(candidate, captures)) else {
             return false;
         };
-        left.swap_remove(place);
+        unmatched.swap_remove(index);
     }
-    open || left.is_empty()
+    open || unmatched.is_empty()
 }
 
 /// Matches `text` against a pattern in which `*` stands for any bytes and nothing else is special.
-fn like(pattern: &[u8], text: &[u8]) -> bool {
+fn glob_match(pattern: &[u8], text: &[u8]) -> bool {
     match pattern.split_first() {
         None => text.is_empty(),
         Some((b'*', rest)) => {
-            (0..=text.len()).any(|skip| like(rest, text.get(skip..).unwrap_or_default()))
+            (0..=text.len()).any(|skip| glob_match(rest, text.get(skip..).unwrap_or_default()))
         }
         Some((byte, rest)) => {
-            text.split_first().is_some_and(|(first, text)| first == byte && like(rest, text))
+            text.split_first().is_some_and(|(first, text)| first == byte && glob_match(rest, text))
         }
     }
 }
@@ -209,16 +210,18 @@ mod tests {
         };
         let reply = |words: &[&str]| Reply::Array(words.iter().map(|word| bulk(word)).collect());
         let mut captures = Captures::new();
-        assert!(expected(Order::Free).accepts(&reply(&["b", "a"]), &mut captures));
-        assert!(!expected(Order::Kept).accepts(&reply(&["b", "a"]), &mut captures));
-        assert!(!expected(Order::FreePairs).accepts(&reply(&["b", "a"]), &mut captures));
-        assert!(!expected(Order::Free).accepts(&reply(&["a", "a"]), &mut captures));
-        assert!(!expected(Order::Free).accepts(&reply(&["a", "b", "b"]), &mut captures));
+        assert!(expected(Order::Any).accepts(&reply(&["b", "a"]), &mut captures));
+        assert!(!expected(Order::Exact).accepts(&reply(&["b", "a"]), &mut captures));
+        assert!(!expected(Order::AnyPairs).accepts(&reply(&["b", "a"]), &mut captures));
+        assert!(!expected(Order::Any).accepts(&reply(&["a", "a"]), &mut captures));
+        assert!(!expected(Order::Any).accepts(&reply(&["a", "b", "b"]), &mut captures));
     }
 
     #[test]
     fn a_like_pattern_knows_only_the_star() {
-        assert!(like(b"*b*", b"abc") && like(b"a*", b"a") && like(b"[a]", b"[a]"));
-        assert!(!like(b"a*d", b"abc") && !like(b"", b"a"));
+        assert!(
+            glob_match(b"*b*", b"abc") && glob_match(b"a*", b"a") && glob_match(b"[a]", b"[a]")
+        );
+        assert!(!glob_match(b"a*d", b"abc") && !glob_match(b"", b"a"));
     }
 }

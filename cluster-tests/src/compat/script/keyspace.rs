@@ -18,14 +18,14 @@ use crate::harness::reply::Reply;
 /// How far time goes between two tries of `until`.
 const TICK: Duration = Duration::from_millis(50);
 /// How many tries `until` has.
-const TRIES: usize = 1000;
+const UNTIL_ATTEMPTS: usize = 1000;
 
 /// Runs `script` on an empty keyspace and returns the number of exchanges.
 ///
 /// # Errors
 /// With the place, the request, the expectation and what came instead.
 pub fn run_on_keyspace(script: &Script) -> Outcome<usize> {
-    let mut bare = Bare {
+    let mut runner = KeyspaceRunner {
         keyspace: Keyspace::new(Limits::default()),
         // Any time that is later than the points in time which scripts call past.
         now: Timestamp::from_millis(1_700_000_000_000),
@@ -34,47 +34,47 @@ pub fn run_on_keyspace(script: &Script) -> Outcome<usize> {
     let steps = script.steps.iter().filter(|step| !step.needs_connection);
     let mut exchanges = 0;
     for step in steps {
-        let place = format!("{}.txt:{}: {}", script.name, step.line, run::cut(&step.text));
-        bare.step(step).map_err(|failure| failure.during(place))?;
+        let location = format!("{}.txt:{}: {}", script.name, step.line, run::truncate(&step.text));
+        runner.step(step).map_err(|failure| failure.during(location))?;
         exchanges += 1;
     }
     Ok(exchanges)
 }
 
-struct Bare {
+struct KeyspaceRunner {
     keyspace: Keyspace,
     now: Timestamp,
     captures: Captures,
 }
 
-impl Bare {
+impl KeyspaceRunner {
     fn step(&mut self, step: &Step) -> Outcome {
         match &step.repeat {
-            Repeat::Once => self.once(step, None),
+            Repeat::Once => self.run_once(step, None),
             Repeat::Each(range) => {
                 for number in range.clone() {
-                    let result = self.once(step, Some(number));
+                    let result = self.run_once(step, Some(number));
                     result.map_err(|failure| failure.during(format!("i = {number}")))?;
                 }
                 Ok(())
             }
             Repeat::Until => {
-                for _ in 0..TRIES {
-                    if self.once(step, None).is_ok() {
+                for _ in 0..UNTIL_ATTEMPTS {
+                    if self.run_once(step, None).is_ok() {
                         return Ok(());
                     }
-                    self.wait();
+                    self.tick();
                 }
-                self.once(step, None)
+                self.run_once(step, None)
             }
             Repeat::Scan => {
-                let mut words = run::filled(step, &self.captures, None)?;
-                let mut pages = run::Pages::of(&words);
+                let mut words = run::expand(step, &self.captures, None)?;
+                let mut pages = run::ScanPages::new(&words);
                 loop {
-                    let reply = self.ask(&words);
+                    let reply = self.execute(&words);
                     match pages.add(&reply)? {
-                        Some(cursor) => pages.turn(&mut words, cursor),
-                        None => return pages.judge(step, &mut self.captures),
+                        Some(cursor) => pages.set_cursor(&mut words, cursor),
+                        None => return pages.check(step, &mut self.captures),
                     }
                 }
             }
@@ -82,19 +82,19 @@ impl Bare {
     }
 
     /// Lets time pass and the keyspace know it, as the leader's tick does.
-    fn wait(&mut self) {
+    fn tick(&mut self) {
         self.now = self.now.saturating_add(TICK);
-        let nothing = Request::Transaction { watched: Vec::new(), operations: Vec::new() };
-        self.keyspace.apply_request(self.now, &nothing);
+        let noop = Request::Transaction { watched: Vec::new(), operations: Vec::new() };
+        self.keyspace.apply_request(self.now, &noop);
     }
 
-    fn once(&mut self, step: &Step, number: Option<u64>) -> Outcome {
-        let words = run::filled(step, &self.captures, number)?;
-        let reply = self.ask(&words);
-        run::judge(step, &reply, &mut self.captures)
+    fn run_once(&mut self, step: &Step, number: Option<u64>) -> Outcome {
+        let words = run::expand(step, &self.captures, number)?;
+        let reply = self.execute(&words);
+        run::check_reply(step, &reply, &mut self.captures)
     }
 
-    fn ask(&mut self, words: &[Vec<u8>]) -> Reply {
+    fn execute(&mut self, words: &[Vec<u8>]) -> Reply {
         let words: Vec<Bytes> = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
         let command = match Command::parse(&words) {
             Ok(command) => command,
@@ -102,7 +102,7 @@ impl Bare {
         };
         let is_write = command.is_write();
         let operation = Operation::new(0, command);
-        in_resp2(&if is_write {
+        to_resp2(&if is_write {
             self.keyspace.apply_request(self.now, &Request::One(operation))
         } else {
             self.keyspace.read(self.now, &operation)
@@ -110,8 +110,8 @@ impl Bare {
     }
 }
 
-fn in_resp2(reply: &command::Reply) -> Reply {
-    let list = |items: &[command::Reply]| Reply::Array(items.iter().map(in_resp2).collect());
+fn to_resp2(reply: &command::Reply) -> Reply {
+    let list = |items: &[command::Reply]| Reply::Array(items.iter().map(to_resp2).collect());
     match reply {
         command::Reply::Ok => Reply::Simple(b"OK".to_vec()),
         command::Reply::Status(text) => Reply::Simple(text.as_bytes().to_vec()),
@@ -121,7 +121,7 @@ fn in_resp2(reply: &command::Reply) -> Reply {
         command::Reply::Bulk(bytes) => Reply::Bulk(bytes.to_vec()),
         command::Reply::Text(text) => Reply::Simple(text.as_bytes().to_vec()),
         command::Reply::Boolean(value) => Reply::Integer(i64::from(*value)),
-        command::Reply::Published(_, reply) => in_resp2(reply),
+        command::Reply::Published(_, reply) => to_resp2(reply),
         command::Reply::Double(number) => Reply::Bulk(double::text(*number).into_bytes()),
         command::Reply::Coordinate(degrees) => {
             Reply::Bulk(double::coordinate(*degrees).into_bytes())

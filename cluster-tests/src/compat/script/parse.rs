@@ -12,7 +12,7 @@ pub(super) fn script(name: String, text: &str) -> Outcome<Script> {
     let mut script = Script { name, on_keyspace: false, needs: None, steps: Vec::new() };
     let mut pending: Option<(usize, Option<Flavour>, String)> = None;
     for (index, line) in text.lines().enumerate() {
-        let at = |failure: Failure| failure.during(format!("line {}", index + 1));
+        let with_line = |failure: Failure| failure.during(format!("line {}", index + 1));
         let (only, body) = flavour(line);
         if let Some(more) = body.strip_prefix('<') {
             // Deeper by more than the one space: a further line of the same reply.
@@ -23,14 +23,14 @@ pub(super) fn script(name: String, text: &str) -> Outcome<Script> {
                 text.push_str(more);
                 continue;
             }
-            finish(&mut script, pending.take())?;
+            push_reply(&mut script, pending.take())?;
             if script.steps.is_empty() {
-                return Err(at(Failure::new("a reply before the first request")));
+                return Err(with_line(Failure::new("a reply before the first request")));
             }
             pending = Some((index + 1, only, more.trim_start().to_owned()));
             continue;
         }
-        finish(&mut script, pending.take())?;
+        push_reply(&mut script, pending.take())?;
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
@@ -42,9 +42,9 @@ pub(super) fn script(name: String, text: &str) -> Outcome<Script> {
             script.needs = Some(name.to_owned());
             continue;
         }
-        script.steps.push(step(index + 1, line).map_err(at)?);
+        script.steps.push(step(index + 1, line).map_err(with_line)?);
     }
-    finish(&mut script, pending)?;
+    push_reply(&mut script, pending)?;
     for step in &script.steps {
         if step.replies.is_empty() && step.request != Request::Close {
             return Err(Failure::new(format!("line {}: no reply is expected", step.line)));
@@ -53,7 +53,7 @@ pub(super) fn script(name: String, text: &str) -> Outcome<Script> {
     Ok(script)
 }
 
-fn finish(script: &mut Script, pending: Option<(usize, Option<Flavour>, String)>) -> Outcome {
+fn push_reply(script: &mut Script, pending: Option<(usize, Option<Flavour>, String)>) -> Outcome {
     if let (Some((line, only, text)), Some(step)) = (pending, script.steps.last_mut()) {
         let expected = expected(&text).map_err(|failure| failure.during(format!("line {line}")))?;
         step.replies.push(ExpectedLine { only, text, expected });
@@ -138,7 +138,7 @@ fn words(text: &str) -> Outcome<Vec<Vec<u8>>> {
             None => return Ok(words),
             Some(b'"') => words.push(reader.quoted()?),
             Some(b'\'') => words.push(reader.single_quoted()?),
-            Some(_) => words.push(reader.until(b" ").to_vec()),
+            Some(_) => words.push(reader.take_until(b" ").to_vec()),
         }
     }
 }
@@ -155,63 +155,63 @@ fn expected(text: &str) -> Outcome<Expected> {
 
 struct Reader<'a> {
     text: &'a str,
-    at: usize,
+    pos: usize,
 }
 
 impl<'a> Reader<'a> {
     fn new(text: &'a str) -> Self {
-        Self { text, at: 0 }
+        Self { text, pos: 0 }
     }
 
     fn rest(&self) -> &'a str {
-        self.text.get(self.at..).unwrap_or_default()
+        self.text.get(self.pos..).unwrap_or_default()
     }
 
     fn peek(&self) -> Option<u8> {
-        self.text.as_bytes().get(self.at).copied()
+        self.text.as_bytes().get(self.pos).copied()
     }
 
     fn next(&mut self) -> Outcome<u8> {
         let byte = self.peek().ok_or_else(|| Failure::new(format!("cut short: {}", self.text)))?;
-        self.at += 1;
+        self.pos += 1;
         Ok(byte)
     }
 
     fn skip(&mut self, bytes: &[u8]) {
         while self.peek().is_some_and(|byte| bytes.contains(&byte)) {
-            self.at += 1;
+            self.pos += 1;
         }
     }
 
-    fn take(&mut self, word: &str) -> bool {
-        let found = self.rest().starts_with(word);
-        if found {
-            self.at += word.len();
+    fn eat(&mut self, word: &str) -> bool {
+        let matches = self.rest().starts_with(word);
+        if matches {
+            self.pos += word.len();
         }
-        found
+        matches
     }
 
-    fn until(&mut self, stops: &[u8]) -> &'a [u8] {
-        let start = self.at;
+    fn take_until(&mut self, stops: &[u8]) -> &'a [u8] {
+        let start = self.pos;
         while self.peek().is_some_and(|byte| !stops.contains(&byte)) {
-            self.at += 1;
+            self.pos += 1;
         }
-        self.text.as_bytes().get(start..self.at).unwrap_or_default()
+        self.text.as_bytes().get(start..self.pos).unwrap_or_default()
     }
 
     fn line(&mut self) -> Vec<u8> {
-        let line = self.until(b"\n").to_vec();
+        let line = self.take_until(b"\n").to_vec();
         self.skip(b"\n");
         line
     }
 
     fn word(&mut self, stops: &[u8]) -> String {
-        String::from_utf8_lossy(self.until(stops)).trim().to_owned()
+        String::from_utf8_lossy(self.take_until(stops)).trim().to_owned()
     }
 
     fn single_quoted(&mut self) -> Outcome<Vec<u8>> {
         self.next()?;
-        let word = self.until(b"'").to_vec();
+        let word = self.take_until(b"'").to_vec();
         self.next()?;
         Ok(word)
     }
@@ -239,7 +239,7 @@ impl<'a> Reader<'a> {
                 other => word.push(other),
             }
         }
-        if self.take("*") {
+        if self.eat("*") {
             let times = self.word(b" ,]:\n");
             let times = times.parse().map_err(|_| Failure::new(format!("not a count: {times}")))?;
             word = word.repeat(times);
@@ -249,14 +249,14 @@ impl<'a> Reader<'a> {
 
     /// Reads one expected value. `whole` tells that it is not inside brackets, so that a bare word may
     /// hold any character.
-    fn expected(&mut self, whole: bool) -> Outcome<Expected> {
+    fn expected(&mut self, is_top_level: bool) -> Outcome<Expected> {
         self.skip(b" \n");
-        let order = if self.take("unordered ") {
-            Order::Free
-        } else if self.take("pairs ") {
-            Order::FreePairs
+        let order = if self.eat("unordered ") {
+            Order::Any
+        } else if self.eat("pairs ") {
+            Order::AnyPairs
         } else {
-            Order::Kept
+            Order::Exact
         };
         for (word, shape) in [
             ("[", Shape::Array),
@@ -264,7 +264,7 @@ impl<'a> Reader<'a> {
             ("push[", Shape::Push),
             ("map[", Shape::Anything),
         ] {
-            if self.take(word) {
+            if self.eat(word) {
                 return if word == "map[" { self.map() } else { self.list(shape, order) };
             }
         }
@@ -272,7 +272,7 @@ impl<'a> Reader<'a> {
             Some(b'"') => Ok(Expected::Exact(Reply::Bulk(self.quoted()?))),
             Some(b'(') => self.annotated(),
             Some(_) => {
-                let text = self.until(if whole { b"\n" } else { b",]\n" });
+                let text = self.take_until(if is_top_level { b"\n" } else { b",]\n" });
                 Ok(Expected::Exact(Reply::Simple(text.trim_ascii_end().to_vec())))
             }
             None => Err(Failure::new("no reply is written")),
@@ -281,14 +281,14 @@ impl<'a> Reader<'a> {
 
     fn list(&mut self, shape: Shape, order: Order) -> Outcome<Expected> {
         // A set has no order.
-        let order = if shape == Shape::Set { Order::Free } else { order };
+        let order = if shape == Shape::Set { Order::Any } else { order };
         let (mut items, mut open) = (Vec::new(), false);
         loop {
             self.skip(b" ,\n");
-            if self.take("]") {
+            if self.eat("]") {
                 return Ok(Expected::List { shape, order, items, open });
             }
-            if self.take("...") {
+            if self.eat("...") {
                 open = true;
             } else {
                 items.push(self.expected(false)?);
@@ -300,16 +300,16 @@ impl<'a> Reader<'a> {
         let (mut pairs, mut open) = (Vec::new(), false);
         loop {
             self.skip(b" ,\n");
-            if self.take("]") {
+            if self.eat("]") {
                 return Ok(Expected::Map { pairs, open });
             }
-            if self.take("...") {
+            if self.eat("...") {
                 open = true;
                 continue;
             }
             let key = self.expected(false)?;
             self.skip(b" ");
-            if !self.take(":") {
+            if !self.eat(":") {
                 return Err(Failure::new("a map entry is written \"key\": value"));
             }
             pairs.push((key, self.expected(false)?));
@@ -324,16 +324,16 @@ impl<'a> Reader<'a> {
             ("verbatim like ", Shape::Verbatim),
             ("error like ", Shape::Error),
         ] {
-            if self.take(words) {
+            if self.eat(words) {
                 let pattern = String::from_utf8_lossy(&self.quoted()?).into_owned();
                 self.next()?;
                 return Ok(Expected::Like(shape, pattern));
             }
         }
-        let note = self.word(b")");
+        let annotation = self.word(b")");
         self.next()?;
         self.skip(b" ");
-        Ok(match note.as_str() {
+        Ok(match annotation.as_str() {
             "nil" => Expected::Exact(Reply::NilBulk),
             "nil array" => Expected::Exact(Reply::NilArray),
             "null" => Expected::Exact(Reply::Null),
@@ -341,7 +341,7 @@ impl<'a> Reader<'a> {
             "nothing" => Expected::Nothing,
             "error" => Expected::Exact(Reply::Error(self.line())),
             "simple" => Expected::Exact(Reply::Simple(self.line())),
-            "double" => Expected::Exact(Reply::Double(self.until(b",]\n").to_vec())),
+            "double" => Expected::Exact(Reply::Double(self.take_until(b",]\n").to_vec())),
             "verbatim" => Expected::Exact(Reply::Verbatim(self.quoted()?)),
             "boolean" => Expected::Exact(Reply::Boolean(self.word(b",]\n") == "true")),
             "integer" => {
@@ -351,23 +351,23 @@ impl<'a> Reader<'a> {
                     n.map_err(|_| Failure::new(format!("not an integer: {digits}")))?,
                 ))
             }
-            other => free(other)?,
+            other => wildcard(other)?,
         })
     }
 }
 
 /// Reads the notes that leave freedom: `any …`, `integer low..high`.
-fn free(note: &str) -> Outcome<Expected> {
-    let unknown = || Failure::new(format!("not a kind of reply: ({note})"));
+fn wildcard(annotation: &str) -> Outcome<Expected> {
+    let unknown = || Failure::new(format!("not a kind of reply: ({annotation})"));
     if let Some((low, high)) =
-        note.strip_prefix("integer ").and_then(|range| range.split_once(".."))
+        annotation.strip_prefix("integer ").and_then(|range| range.split_once(".."))
     {
         let bound = |text: &str| text.parse().map_err(|_| unknown());
         return Ok(Expected::Between(bound(low)?, bound(high)?));
     }
-    let (kind, name) = match note.split_once(" as ") {
+    let (kind, name) = match annotation.split_once(" as ") {
         Some((kind, name)) => (kind, Some(name.to_owned())),
-        None => (note, None),
+        None => (annotation, None),
     };
     let shape = match kind {
         "any" => Shape::Anything,

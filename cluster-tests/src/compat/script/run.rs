@@ -16,9 +16,9 @@ use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
 
 /// How long `until` repeats.
-const UNTIL_DEADLINE: Duration = Duration::from_secs(10);
+const UNTIL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection is watched when nothing may arrive on it.
-const SILENCE: Duration = Duration::from_millis(120);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(120);
 
 /// The kinds of server whose replies differ on purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,13 +45,13 @@ pub struct Target {
 /// # Errors
 /// With the place, the request, the expectation and what came instead.
 pub async fn run(script: &Script, target: &Target) -> Outcome<usize> {
-    let mut run = Run { target, connections: BTreeMap::new(), captures: Captures::new() };
-    run.empty().await.map_err(|failure| failure.during("before the script"))?;
+    let mut run = Runner { target, connections: BTreeMap::new(), captures: Captures::new() };
+    run.reset().await.map_err(|failure| failure.during("before the script"))?;
     let mut exchanges = 0;
     for step in &script.steps {
         if step.only.is_none_or(|only| only == target.flavour) {
-            let place = format!("{}.txt:{}: {}", script.name, step.line, cut(&step.text));
-            run.step(step).await.map_err(|failure| failure.during(place))?;
+            let location = format!("{}.txt:{}: {}", script.name, step.line, truncate(&step.text));
+            run.step(step).await.map_err(|failure| failure.during(location))?;
             exchanges += 1;
         }
     }
@@ -65,7 +65,7 @@ pub async fn run(script: &Script, target: &Target) -> Outcome<usize> {
 }
 
 /// Shortens a request for a message.
-pub(super) fn cut(text: &str) -> String {
+pub(super) fn truncate(text: &str) -> String {
     let mut short: String = text.chars().take(160).collect();
     if short.len() < text.len() {
         short.push('…');
@@ -74,25 +74,25 @@ pub(super) fn cut(text: &str) -> String {
 }
 
 /// Checks the only reply of a step, for targets without connections.
-pub(super) fn judge(step: &Step, reply: &Reply, captures: &mut Captures) -> Outcome {
+pub(super) fn check_reply(step: &Step, reply: &Reply, captures: &mut Captures) -> Outcome {
     let mut lines = step.replies.iter().filter(|line| line.only != Some(Flavour::Redis));
     let (Some(line), None) = (lines.next(), lines.next()) else {
         return Err(Failure::new("a step of the bare keyspace has one reply"));
     };
-    if line.expected.accepts(reply, captures) { Ok(()) } else { Err(differs(line, reply)) }
+    if line.expected.accepts(reply, captures) { Ok(()) } else { Err(mismatch(line, reply)) }
 }
 
-fn differs(line: &ExpectedLine, found: &dyn std::fmt::Display) -> Failure {
-    Failure::new(format!("\n    expected {}\n    found    {found}", cut(&line.text)))
+fn mismatch(line: &ExpectedLine, actual: &dyn std::fmt::Display) -> Failure {
+    Failure::new(format!("\n    expected {}\n    found    {actual}", truncate(&line.text)))
 }
 
-struct Run<'a> {
+struct Runner<'a> {
     target: &'a Target,
     connections: BTreeMap<usize, Client>,
     captures: Captures,
 }
 
-impl Run<'_> {
+impl Runner<'_> {
     async fn connection(&mut self, letter: usize) -> Outcome<&mut Client> {
         if !self.connections.contains_key(&letter) {
             let count = self.target.nodes.len();
@@ -104,11 +104,11 @@ impl Run<'_> {
     }
 
     /// Leaves nothing of an earlier script: no keys, and no subscriptions of connections that are closing.
-    async fn empty(&mut self) -> Outcome {
+    async fn reset(&mut self) -> Outcome {
         let node =
             *self.target.nodes.first().ok_or_else(|| Failure::new("the target has no node"))?;
         let mut client = Client::connect(node).await?;
-        let deadline = Instant::now() + UNTIL_DEADLINE;
+        let deadline = Instant::now() + UNTIL_TIMEOUT;
         loop {
             let mut state = vec![client.ask("FLUSHALL").await?];
             for line in ["PUBSUB CHANNELS", "PUBSUB SHARDCHANNELS", "PUBSUB NUMPAT"] {
@@ -130,18 +130,18 @@ impl Run<'_> {
 
     async fn step(&mut self, step: &Step) -> Outcome {
         match &step.repeat {
-            Repeat::Once => self.once(step, None).await,
+            Repeat::Once => self.run_once(step, None).await,
             Repeat::Each(range) => {
                 for number in range.clone() {
-                    let result = self.once(step, Some(number)).await;
+                    let result = self.run_once(step, Some(number)).await;
                     result.map_err(|failure| failure.during(format!("i = {number}")))?;
                 }
                 Ok(())
             }
             Repeat::Until => {
-                let deadline = Instant::now() + UNTIL_DEADLINE;
+                let deadline = Instant::now() + UNTIL_TIMEOUT;
                 loop {
-                    let result = self.once(step, None).await;
+                    let result = self.run_once(step, None).await;
                     if result.is_ok() || Instant::now() > deadline {
                         return result;
                     }
@@ -152,10 +152,10 @@ impl Run<'_> {
         }
     }
 
-    async fn once(&mut self, step: &Step, number: Option<u64>) -> Outcome {
+    async fn run_once(&mut self, step: &Step, number: Option<u64>) -> Outcome {
         let bytes = match &step.request {
             Request::Command(_) => {
-                let words = filled(step, &self.captures, number)?;
+                let words = expand(step, &self.captures, number)?;
                 let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
                 encode(&words)
             }
@@ -170,9 +170,9 @@ impl Run<'_> {
         let flavour = self.target.flavour;
         for line in step.replies.iter().filter(|line| line.only.is_none_or(|only| only == flavour))
         {
-            let patience =
-                if line.expected == Expected::Nothing { SILENCE } else { REPLY_DEADLINE };
-            let arrival = self.connection(step.connection).await?.next(patience).await?;
+            let wait =
+                if line.expected == Expected::Nothing { SILENCE_TIMEOUT } else { REPLY_DEADLINE };
+            let arrival = self.connection(step.connection).await?.next(wait).await?;
             let accepted = match (&arrival, &line.expected) {
                 (Arrival::Nothing, Expected::Nothing) | (Arrival::Closed, Expected::Closed) => true,
                 (Arrival::Reply(reply), expected) => expected.accepts(reply, &mut self.captures),
@@ -180,9 +180,9 @@ impl Run<'_> {
             };
             if !accepted {
                 return Err(match arrival {
-                    Arrival::Reply(reply) => differs(line, &reply),
-                    Arrival::Closed => differs(line, &"the connection was closed"),
-                    Arrival::Nothing => differs(line, &"nothing came"),
+                    Arrival::Reply(reply) => mismatch(line, &reply),
+                    Arrival::Closed => mismatch(line, &"the connection was closed"),
+                    Arrival::Nothing => mismatch(line, &"nothing came"),
                 });
             }
             if arrival == Arrival::Closed {
@@ -194,21 +194,21 @@ impl Run<'_> {
 
     /// Follows a cursor to its end and compares all elements seen, each counted once.
     async fn scan(&mut self, step: &Step) -> Outcome {
-        let mut words = filled(step, &self.captures, None)?;
-        let mut pages = Pages::of(&words);
+        let mut words = expand(step, &self.captures, None)?;
+        let mut pages = ScanPages::new(&words);
         loop {
             let page: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             let reply = self.connection(step.connection).await?.call(&page).await?;
             match pages.add(&reply)? {
-                Some(cursor) => pages.turn(&mut words, cursor),
-                None => return pages.judge(step, &mut self.captures),
+                Some(cursor) => pages.set_cursor(&mut words, cursor),
+                None => return pages.check(step, &mut self.captures),
             }
         }
     }
 }
 
 /// Returns the words of a command, with the number of a repetition for `{i}` and a kept value for `${name}`.
-pub(super) fn filled(
+pub(super) fn expand(
     step: &Step,
     captures: &Captures,
     number: Option<u64>,
@@ -234,17 +234,22 @@ pub(super) fn filled(
 }
 
 /// What an iteration with a cursor has seen.
-pub(super) struct Pages {
+pub(super) struct ScanPages {
     /// Where the cursor stands among the words.
-    place: usize,
+    cursor_index: usize,
     paired: bool,
     seen: Vec<Vec<Reply>>,
 }
 
-impl Pages {
-    pub(super) fn of(words: &[Vec<u8>]) -> Self {
-        let is = |name: &[u8]| words.first().is_some_and(|word| word.eq_ignore_ascii_case(name));
-        Self { place: if is(b"SCAN") { 1 } else { 2 }, paired: is(b"HSCAN"), seen: Vec::new() }
+impl ScanPages {
+    pub(super) fn new(words: &[Vec<u8>]) -> Self {
+        let is_verb =
+            |name: &[u8]| words.first().is_some_and(|word| word.eq_ignore_ascii_case(name));
+        Self {
+            cursor_index: if is_verb(b"SCAN") { 1 } else { 2 },
+            paired: is_verb(b"HSCAN"),
+            seen: Vec::new(),
+        }
     }
 
     /// Takes a page in and returns the cursor of the next one, if there is one.
@@ -262,25 +267,25 @@ impl Pages {
     }
 
     /// Puts the cursor into the command.
-    pub(super) fn turn(&self, words: &mut [Vec<u8>], cursor: Vec<u8>) {
-        if let Some(place) = words.get_mut(self.place) {
-            *place = cursor;
+    pub(super) fn set_cursor(&self, words: &mut [Vec<u8>], cursor: Vec<u8>) {
+        if let Some(word) = words.get_mut(self.cursor_index) {
+            *word = cursor;
         }
     }
 
     /// Compares all that was seen; `(integer) n` in place of a list counts it.
-    pub(super) fn judge(&self, step: &Step, captures: &mut Captures) -> Outcome {
+    pub(super) fn check(&self, step: &Step, captures: &mut Captures) -> Outcome {
         let all = Reply::Array(self.seen.concat());
         let Some(line) = step.replies.first() else { return Err(Failure::new("no reply")) };
         let accepted = if let Expected::Exact(Reply::Integer(count)) = &line.expected {
             usize::try_from(*count) == Ok(self.seen.len())
         } else if let Expected::List { items, open, .. } = &line.expected {
-            let order = if self.paired { Order::FreePairs } else { Order::Free };
+            let order = if self.paired { Order::AnyPairs } else { Order::Any };
             let (shape, items, open) = (Shape::Array, items.clone(), *open);
             Expected::List { shape, order, items, open }.accepts(&all, captures)
         } else {
             false
         };
-        if accepted { Ok(()) } else { Err(differs(line, &all)) }
+        if accepted { Ok(()) } else { Err(mismatch(line, &all)) }
     }
 }

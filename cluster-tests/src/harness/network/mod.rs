@@ -17,63 +17,63 @@ use std::sync::OnceLock;
 
 pub use self::probes::Probes;
 pub use self::switch::{Link, Switch, Tally};
-use crate::harness::chance::Chance;
 use crate::harness::failure::{Failure, Outcome};
+use crate::harness::rng::Rng;
 
 /// Set in the program that runs inside.
-const INSIDE: &str = "QUORATE_TEST_NETWORK";
+const INSIDE_ENV: &str = "QUORATE_TEST_NETWORK";
 /// Slots are the last byte of an address; the bridge has the last one.
-const BRIDGE: u8 = 254;
+const BRIDGE_OCTET: u8 = 254;
 
 /// A directed pair of slots, from the first to the second, whose packets are dropped.
 pub type Cut = (usize, usize);
 
 /// Where the program finds itself after [`enter`].
 #[derive(Debug)]
-pub enum Entered {
+pub enum EnterResult {
     /// Inside: go on.
     Inside(Network),
     /// The program has run inside and has ended with this code.
-    Ended(ExitCode),
+    Exited(ExitCode),
     /// It cannot be done here, with the reason.
-    Missing(String),
+    Unsupported(String),
 }
 
 /// Runs this program again inside, with the same arguments, unless it is there already.
 ///
 /// # Errors
 /// When the bridge cannot be made although the namespaces can.
-pub fn enter() -> Outcome<Entered> {
+pub fn enter() -> Outcome<EnterResult> {
     if !cfg!(target_os = "linux") {
-        return Ok(Entered::Missing("network namespaces need Linux".to_owned()));
+        return Ok(EnterResult::Unsupported("network namespaces need Linux".to_owned()));
     }
-    if std::env::var_os(INSIDE).is_some() {
-        return Network::new().map(Entered::Inside);
+    if std::env::var_os(INSIDE_ENV).is_some() {
+        return Network::new().map(EnterResult::Inside);
     }
     // Tried with what root needs first, then with what any user may do.
     let mut reasons = Vec::new();
     for user in [&[][..], &["--user", "--map-root-user"]] {
-        let mut line = vec!["--net", "--mount", "--pid", "--fork", "--kill-child"];
-        line.extend(user);
+        let mut flags = vec!["--net", "--mount", "--pid", "--fork", "--kill-child"];
+        flags.extend(user);
         let probe = "mount -t tmpfs none /run && mkdir /run/netns && ip link add br0 type bridge \
              && ip netns add n1 && nft add table bridge probe";
-        let tried = Command::new("unshare").args(&line).args(["sh", "-c", probe]).output();
-        match tried {
+        let result = Command::new("unshare").args(&flags).args(["sh", "-c", probe]).output();
+        match result {
             Err(error) => reasons.push(format!("unshare: {error}")),
             Ok(output) if !output.status.success() => {
                 let text = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
-                reasons.push(format!("`unshare {}` says: {text}", line.join(" ")));
+                reasons.push(format!("`unshare {}` says: {text}", flags.join(" ")));
             }
             Ok(_) => {
-                let mut again = Command::new("unshare");
-                again.args(&line).arg(std::env::current_exe()?).args(std::env::args_os().skip(1));
-                let code = again.env(INSIDE, "1").status()?.code();
+                let mut child = Command::new("unshare");
+                child.args(&flags).arg(std::env::current_exe()?).args(std::env::args_os().skip(1));
+                let code = child.env(INSIDE_ENV, "1").status()?.code();
                 let code = code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1);
-                return Ok(Entered::Ended(ExitCode::from(code)));
+                return Ok(EnterResult::Exited(ExitCode::from(code)));
             }
         }
     }
-    Ok(Entered::Missing(reasons.join(", and ")))
+    Ok(EnterResult::Unsupported(reasons.join(", and ")))
 }
 
 /// The bridge, and the namespaces that were added to it.
@@ -91,7 +91,7 @@ impl Network {
         shell("mount -t tmpfs none /run && mkdir /run/netns")?;
         shell("ip link set lo up")?;
         shell("ip link add br0 type bridge forward_delay 0 stp_state 0 && ip link set br0 up")?;
-        shell(&format!("ip addr add {}/24 dev br0", address(BRIDGE.into())))?;
+        shell(&format!("ip addr add {}/24 dev br0", address(BRIDGE_OCTET.into())))?;
         nft("table bridge test {\nset cut { type ipv4_addr . ipv4_addr; }\nchain cuts {\n\
              type filter hook forward priority 0; policy accept;\n\
              ip saddr . ip daddr @cut drop\n}\n}\n")?;
@@ -152,8 +152,8 @@ impl Network {
     pub fn cuts(&self) -> Outcome<BTreeSet<Cut>> {
         let output =
             Command::new("nft").args(["-j", "list", "set", "bridge", "test", "cut"]).output()?;
-        told("nft list set", &output)?;
-        listed(&String::from_utf8_lossy(&output.stdout))
+        check_exit("nft list set", &output)?;
+        parse_cuts(&String::from_utf8_lossy(&output.stdout))
     }
 
     /// Returns what looks whether packets arrive.
@@ -172,15 +172,15 @@ impl Network {
     ///
     /// # Errors
     /// When there are no TUN devices here.
-    pub fn switch(&self, chance: &mut Chance) -> Outcome<&Switch> {
+    pub fn switch(&self, rng: &mut Rng) -> Outcome<&Switch> {
         if self.switch.get().is_none() {
-            let made = Switch::new(chance.branch())?;
+            let switch = Switch::new(rng.fork())?;
             for slot in &self.slots {
-                plug(&made, *slot)?;
+                plug(&switch, *slot)?;
             }
-            made.cut(&self.cuts()?);
+            switch.cut(&self.cuts()?);
             // Another caller's switch, made at the same time, is as good.
-            drop(self.switch.set(made));
+            drop(self.switch.set(switch));
         }
         self.switch.get().ok_or_else(|| Failure::new("no switch"))
     }
@@ -190,17 +190,17 @@ impl Network {
     ///
     /// # Errors
     /// When the system refuses.
-    pub fn detour(&self, is_on: bool) -> Outcome {
+    pub fn use_switch(&self, is_on: bool) -> Outcome {
         let device = switch::DEVICE;
         for slot in &self.slots {
             let mut lines = format!("route flush dev {device}\n");
             for other in self.slots.iter().filter(|other| is_on && *other != slot) {
-                let (here, there) = (address(*slot), address(*other));
-                lines += &format!("route add {there}/32 dev {device} src {here}\n");
+                let (source, target) = (address(*slot), address(*other));
+                lines += &format!("route add {target}/32 dev {device} src {source}\n");
             }
             let mut command = Command::new("ip");
             command.args(["-n", &format!("n{slot}"), "-batch", "-"]);
-            feed(command, &lines)?;
+            run_with_input(command, &lines)?;
         }
         Ok(())
     }
@@ -208,12 +208,12 @@ impl Network {
 
 /// Makes the switch's device in the namespace of `slot`.
 fn plug(switch: &Switch, slot: usize) -> Outcome {
-    switch.plug(slot, &namespace(slot))?;
+    switch.plug(slot, &namespace_path(slot))?;
     shell(&format!("ip -n n{slot} link set {} up", switch::DEVICE))
 }
 
 /// Where the namespace of `slot` lies.
-fn namespace(slot: usize) -> PathBuf {
+fn namespace_path(slot: usize) -> PathBuf {
     format!("/run/netns/n{slot}").into()
 }
 
@@ -222,7 +222,7 @@ impl Network {
     ///
     /// # Errors
     /// When the system refuses.
-    pub fn count(&self) -> Outcome {
+    pub fn count_traffic(&self) -> Outcome {
         let mut counters = String::new();
         let mut rules = String::new();
         for (from, to) in every_pair(&self.slots) {
@@ -239,16 +239,16 @@ impl Network {
     ///
     /// # Errors
     /// When the system refuses.
-    pub fn counted(&self) -> Outcome<BTreeMap<Cut, u64>> {
+    pub fn traffic(&self) -> Outcome<BTreeMap<Cut, u64>> {
         let line = ["-j", "list", "counters", "table", "bridge", "traffic"];
         let output = Command::new("nft").args(line).output()?;
-        told("nft list counters", &output)?;
-        counters(&String::from_utf8_lossy(&output.stdout))
+        check_exit("nft list counters", &output)?;
+        parse_counters(&String::from_utf8_lossy(&output.stdout))
     }
 }
 
 /// Reads nft's list of counters.
-fn counters(text: &str) -> Outcome<BTreeMap<Cut, u64>> {
+fn parse_counters(text: &str) -> Outcome<BTreeMap<Cut, u64>> {
     let list: serde_json::Value = serde_json::from_str(text)
         .map_err(|error| Failure::new(format!("nft list counters: {error}")))?;
     let items = list.pointer("/nftables").and_then(serde_json::Value::as_array);
@@ -267,7 +267,7 @@ fn counters(text: &str) -> Outcome<BTreeMap<Cut, u64>> {
 }
 
 /// Reads nft's list of what is cut.
-fn listed(text: &str) -> Outcome<BTreeSet<Cut>> {
+fn parse_cuts(text: &str) -> Outcome<BTreeSet<Cut>> {
     let list: serde_json::Value = serde_json::from_str(text)
         .map_err(|error| Failure::new(format!("nft list set: {error}")))?;
     let items = list.pointer("/nftables").and_then(serde_json::Value::as_array);
@@ -286,75 +286,75 @@ fn listed(text: &str) -> Outcome<BTreeSet<Cut>> {
 /// Every directed pair.
 fn every_pair(slots: &BTreeSet<usize>) -> BTreeSet<Cut> {
     let all: Vec<usize> = slots.iter().copied().collect();
-    all.iter().flat_map(|one| mute(*one, &all)).collect()
+    all.iter().flat_map(|node| block_outbound(*node, &all)).collect()
 }
 
 fn address(slot: usize) -> IpAddr {
-    Ipv4Addr::new(10, 77, 0, u8::try_from(slot).unwrap_or(BRIDGE)).into()
+    Ipv4Addr::new(10, 77, 0, u8::try_from(slot).unwrap_or(BRIDGE_OCTET)).into()
 }
 
 /// Reads [`address`] backwards.
 fn slot_of(address: Ipv4Addr) -> Option<usize> {
     match address.octets() {
-        [10, 77, 0, slot] if slot != BRIDGE => Some(slot.into()),
+        [10, 77, 0, slot] if slot != BRIDGE_OCTET => Some(slot.into()),
         _ => None,
     }
 }
 
 fn shell(line: &str) -> Outcome {
     let output = Command::new("sh").args(["-c", line]).stdin(Stdio::null()).output()?;
-    told(line, &output)
+    check_exit(line, &output)
 }
 
 fn nft(rules: &str) -> Outcome {
     let mut command = Command::new("nft");
     command.args(["-f", "-"]);
-    feed(command, rules)
+    run_with_input(command, rules)
 }
 
 /// Runs `command` with `text` as its input.
-fn feed(mut command: Command, text: &str) -> Outcome {
+fn run_with_input(mut command: Command, text: &str) -> Outcome {
     use std::io::Write;
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
     if let Some(mut input) = child.stdin.take() {
         input.write_all(text.as_bytes())?;
     }
-    told(text, &child.wait_with_output()?)
+    check_exit(text, &child.wait_with_output()?)
 }
 
-fn told(what: &str, output: &std::process::Output) -> Outcome {
+fn check_exit(label: &str, output: &std::process::Output) -> Outcome {
     if output.status.success() {
         return Ok(());
     }
     let text = String::from_utf8_lossy(&output.stderr);
-    Err(Failure::new(format!("{what}: {}", text.trim())))
+    Err(Failure::new(format!("{label}: {}", text.trim())))
 }
 
 /// Cuts `one` off from all `others`, both ways.
 #[must_use]
-pub fn isolate(one: usize, others: &[usize]) -> BTreeSet<Cut> {
-    let mut cuts = deaf(one, others);
-    cuts.extend(mute(one, others));
+pub fn isolate(node: usize, others: &[usize]) -> BTreeSet<Cut> {
+    let mut cuts = block_inbound(node, others);
+    cuts.extend(block_outbound(node, others));
     cuts
 }
 
 /// Lets `one` hear nothing; it is still heard.
 #[must_use]
-pub fn deaf(one: usize, others: &[usize]) -> BTreeSet<Cut> {
-    others.iter().filter(|other| **other != one).map(|other| (*other, one)).collect()
+pub fn block_inbound(node: usize, others: &[usize]) -> BTreeSet<Cut> {
+    others.iter().filter(|other| **other != node).map(|other| (*other, node)).collect()
 }
 
 /// Lets no node hear `one`; it still hears.
 #[must_use]
-pub fn mute(one: usize, others: &[usize]) -> BTreeSet<Cut> {
-    others.iter().filter(|other| **other != one).map(|other| (one, *other)).collect()
+pub fn block_outbound(node: usize, others: &[usize]) -> BTreeSet<Cut> {
+    others.iter().filter(|other| **other != node).map(|other| (node, *other)).collect()
 }
 
 /// Cuts every pair with one end in each half, both ways.
 #[must_use]
-pub fn halves(here: &[usize], there: &[usize]) -> BTreeSet<Cut> {
-    here.iter().flat_map(|one| isolate(*one, there)).collect()
+pub fn halves(left: &[usize], right: &[usize]) -> BTreeSet<Cut> {
+    left.iter().flat_map(|node| isolate(*node, right)).collect()
 }
 
 #[cfg(test)]
@@ -366,8 +366,8 @@ mod tests {
         let text = r#"{"nftables": [{"metainfo": {"version": "1"}},
             {"counter": {"family": "bridge", "name": "c1_12", "packets": 3, "bytes": 450}},
             {"counter": {"family": "bridge", "name": "other", "packets": 3, "bytes": 1}}]}"#;
-        assert_eq!(counters(text), Ok(BTreeMap::from([((1, 12), 450)])));
-        assert!(counters("no").is_err());
+        assert_eq!(parse_counters(text), Ok(BTreeMap::from([((1, 12), 450)])));
+        assert!(parse_counters("no").is_err());
         let pairs = every_pair(&BTreeSet::from([1, 2]));
         assert_eq!(pairs, BTreeSet::from([(1, 2), (2, 1)]));
     }
@@ -376,10 +376,10 @@ mod tests {
     fn cuts_are_read_from_the_list() {
         let text = r#"{"nftables": [{"metainfo": {}}, {"set": {"family": "bridge", "name": "cut",
             "elem": [{"concat": ["10.77.0.1", "10.77.0.3"]}, {"concat": ["10.77.0.3", "10.77.0.1"]}]}}]}"#;
-        assert_eq!(listed(text), Ok(BTreeSet::from([(1, 3), (3, 1)])));
-        assert_eq!(listed(r#"{"nftables": [{"set": {"name": "cut"}}]}"#), Ok(BTreeSet::new()));
-        assert!(listed(r#"{"nftables": [{"set": {"elem": ["10.77.0.1"]}}]}"#).is_err());
-        assert!(listed("no").is_err());
+        assert_eq!(parse_cuts(text), Ok(BTreeSet::from([(1, 3), (3, 1)])));
+        assert_eq!(parse_cuts(r#"{"nftables": [{"set": {"name": "cut"}}]}"#), Ok(BTreeSet::new()));
+        assert!(parse_cuts(r#"{"nftables": [{"set": {"elem": ["10.77.0.1"]}}]}"#).is_err());
+        assert!(parse_cuts("no").is_err());
         assert_eq!(
             (slot_of([10, 77, 0, 254].into()), slot_of([10, 78, 0, 1].into())),
             (None, None)
@@ -388,8 +388,8 @@ mod tests {
 
     #[test]
     fn cuts_are_directed_pairs() {
-        assert_eq!(deaf(1, &[1, 2]), BTreeSet::from([(2, 1)]));
-        assert_eq!(mute(1, &[1, 2]), BTreeSet::from([(1, 2)]));
+        assert_eq!(block_inbound(1, &[1, 2]), BTreeSet::from([(2, 1)]));
+        assert_eq!(block_outbound(1, &[1, 2]), BTreeSet::from([(1, 2)]));
         assert_eq!(isolate(3, &[1, 2, 3]), BTreeSet::from([(1, 3), (3, 1), (2, 3), (3, 2)]));
         let split = halves(&[1, 2], &[3]);
         assert_eq!(split, isolate(3, &[1, 2]));

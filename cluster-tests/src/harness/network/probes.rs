@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Cut, address, every_pair, namespace};
+use super::{Cut, address, every_pair, namespace_path};
 use crate::harness::failure::{Failure, Outcome};
 
 /// The echo port, on which no node listens.
 const PORT: u16 = 7;
 /// How long one packet may take on an idle machine and a busy one.
-const ROUND: Duration = Duration::from_millis(40);
+const ROUND_TIMEOUT: Duration = Duration::from_millis(40);
 
 /// A socket in each namespace.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub struct Probes {
 impl Probes {
     /// Opens one in the namespace of `slot`.
     pub(super) fn add(&mut self, slot: usize) -> Outcome {
-        let socket = tap::within(&namespace(slot), || {
+        let socket = tap::within(&namespace_path(slot), || {
             let socket = UdpSocket::bind(SocketAddr::new(address(slot), PORT))?;
             socket.set_nonblocking(true)?;
             Ok(socket)
@@ -59,27 +59,27 @@ impl Probes {
 
     /// Tells on which of all pairs packets arrive now. Those in `dead` are not waited for: the answer is given when all
     /// others have got through, and after several packets at the latest.
-    pub async fn heard(&self, dead: &BTreeSet<Cut>) -> BTreeSet<Cut> {
-        let mut heard = BTreeSet::new();
+    pub async fn reachable(&self, dead: &BTreeSet<Cut>) -> BTreeSet<Cut> {
+        let mut reachable = BTreeSet::new();
         let slots: BTreeSet<usize> = self.sockets.keys().copied().collect();
         let all = every_pair(&slots);
         let first = self.round.load(Ordering::Relaxed);
         for turn in 0..25 {
             self.send(&all, 1, 16);
-            let until = Instant::now() + ROUND;
+            let until = Instant::now() + ROUND_TIMEOUT;
             while Instant::now() < until {
-                self.receive(first, &mut heard);
+                self.receive(first, &mut reachable);
                 sleep(Duration::from_millis(5)).await;
             }
             // Two turns at least, so that what is not cut although it should be has its chance to show.
-            if turn >= 1 && all.difference(dead).all(|pair| heard.contains(pair)) {
+            if turn >= 1 && all.difference(dead).all(|pair| reachable.contains(pair)) {
                 break;
             }
         }
-        heard
+        reachable
     }
 
-    fn receive(&self, first: u64, heard: &mut BTreeSet<Cut>) {
+    fn receive(&self, first: u64, reachable: &mut BTreeSet<Cut>) {
         let mut buffer = [0; 2048];
         for (slot, socket) in &self.sockets {
             loop {
@@ -89,7 +89,7 @@ impl Probes {
                             buffer.get(..8.min(length)).and_then(|head| head.try_into().ok());
                         let is_new = round.is_some_and(|head| u64::from_be_bytes(head) >= first);
                         if let (true, Some(from)) = (is_new, self.slot(from.ip())) {
-                            heard.insert((from, *slot));
+                            reachable.insert((from, *slot));
                         }
                     }
                     Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,

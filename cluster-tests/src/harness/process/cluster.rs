@@ -68,7 +68,7 @@ impl Cluster {
             options.push(line);
         }
         let mut cluster = Self { nodes: Vec::new(), program, folder, options };
-        cluster.start_again().await?;
+        cluster.restart().await?;
         Ok(cluster)
     }
 
@@ -76,7 +76,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When they do not within [`FORM_DEADLINE`].
-    pub async fn start_again(&mut self) -> Outcome {
+    pub async fn restart(&mut self) -> Outcome {
         self.nodes.clear();
         let spawn = |options| Node::spawn(&self.program, options, self.folder.path());
         let processes: Vec<_> = self.options.iter().map(spawn).collect::<Outcome<_>>()?;
@@ -84,14 +84,14 @@ impl Cluster {
             self.nodes.push(Node::ready(process, FORM_DEADLINE).await?);
         }
         for node in &self.nodes {
-            node.serves().await?;
+            node.wait_until_serving().await?;
         }
         Ok(())
     }
 
     /// Returns the command line of one more node, which joins through all others.
     #[must_use]
-    pub fn joining(&self, name: &str) -> NodeOptions {
+    pub fn join_options(&self, name: &str) -> NodeOptions {
         NodeOptions {
             name: name.to_owned(),
             listen: None,
@@ -108,7 +108,7 @@ impl Cluster {
     pub async fn join(&mut self) -> Outcome {
         let listen = free_addresses(1)?.pop();
         let options =
-            NodeOptions { listen, ..self.joining(&format!("n{}", self.options.len() + 1)) };
+            NodeOptions { listen, ..self.join_options(&format!("n{}", self.options.len() + 1)) };
         self.nodes.push(Node::start(&self.program, &options, self.folder.path()).await?);
         self.options.push(options);
         Ok(())
@@ -119,16 +119,16 @@ impl Cluster {
     /// # Errors
     /// When it does not within [`FORM_DEADLINE`].
     pub async fn join_embedded(&self, name: &str) -> Outcome<Node> {
-        let options = NodeOptions { is_embedded: true, ..self.joining(name) };
+        let options = NodeOptions { is_embedded: true, ..self.join_options(name) };
         let node = Node::start(&self.program, &options, self.folder.path()).await?;
-        node.serves().await.map(|()| node)
+        node.wait_until_serving().await.map(|()| node)
     }
 
     /// Starts a node inside this process as a member, and waits until it is ready.
     ///
     /// # Errors
     /// When it is not within [`FORM_DEADLINE`].
-    pub async fn join_inside(&self, mut config: quorate::Config) -> Outcome<quorate::Node> {
+    pub async fn join_in_process(&self, mut config: quorate::Config) -> Outcome<quorate::Node> {
         config.node.listen = SocketAddr::from(([127, 0, 0, 1], 0));
         config.node.seeds = self.nodes.iter().map(|node| node.cluster.to_string()).collect();
         config.cluster.secret_file = Some(self.folder.path().join("secret"));
@@ -149,7 +149,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When that is not so within [`FORM_DEADLINE`].
-    pub async fn votes(&self) -> Outcome {
+    pub async fn wait_for_voters(&self) -> Outcome {
         let count = self.nodes.len().min(3);
         wait_for("all to vote", FORM_DEADLINE, || async {
             for node in &self.nodes {

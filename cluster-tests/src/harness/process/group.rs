@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::restrict;
 use super::{
-    Diary, FORM_DEADLINE, Node, NodeOptions, Process, Signal, View, binary, free_addresses,
-    http_get, keygen, look, wait_for,
+    FORM_DEADLINE, Node, NodeOptions, Process, ProcessLog, Signal, View, binary, fetch_view,
+    free_addresses, http_get, keygen, wait_for,
 };
-use crate::check::history::Happening;
+use crate::check::history::ProcessEvent;
 use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::network::Network;
@@ -42,7 +42,7 @@ pub struct Plan {
 
 /// What one node of a group has of its own, from its next start on.
 #[derive(Debug, Clone, Default)]
-pub struct Own {
+pub struct NodeOverrides {
     /// Further variables of its environment.
     pub environment: BTreeMap<String, String>,
     /// Where it keeps its state, if not in the group's folder.
@@ -59,13 +59,13 @@ pub struct Group {
     folder: TempDir,
     secret_file: PathBuf,
     nodes: BTreeMap<usize, Node>,
-    listens: BTreeMap<usize, SocketAddr>,
+    addresses: BTreeMap<usize, SocketAddr>,
     starts: BTreeMap<usize, usize>,
-    owns: BTreeMap<usize, Own>,
+    overrides: BTreeMap<usize, NodeOverrides>,
     endpoints: watch::Sender<Vec<Endpoint>>,
-    diary: Diary,
+    events: ProcessLog,
     /// Whether the nodes meet in the group's folder, without seeds.
-    is_meeting: bool,
+    uses_rendezvous: bool,
 }
 
 impl Group {
@@ -80,20 +80,20 @@ impl Group {
         std::fs::write(&secret_file, keygen(&program)?)?;
         restrict(&secret_file)?;
         let endpoints = watch::Sender::new(Vec::new());
-        let (nodes, listens, starts, owns) = Default::default();
-        let diary = Diary::default();
+        let (nodes, addresses, starts, overrides) = Default::default();
+        let events = ProcessLog::default();
         Ok(Self {
-            is_meeting: false,
+            uses_rendezvous: false,
             plan,
             program,
             folder,
             secret_file,
             nodes,
-            listens,
+            addresses,
             starts,
-            owns,
+            overrides,
             endpoints,
-            diary,
+            events,
         })
     }
 
@@ -130,8 +130,8 @@ impl Group {
     /// Returns where the node in `slot` keeps its state.
     #[must_use]
     pub fn data_folder(&self, slot: usize) -> PathBuf {
-        let own = self.owns.get(&slot).and_then(|own| own.data_folder.clone());
-        own.unwrap_or_else(|| self.folder.path().join(format!("n{slot}.data")))
+        let custom = self.overrides.get(&slot).and_then(|custom| custom.data_folder.clone());
+        custom.unwrap_or_else(|| self.folder.path().join(format!("n{slot}.data")))
     }
 
     /// Returns the folder of all files of the group.
@@ -147,14 +147,14 @@ impl Group {
     }
 
     /// Gives what the node in `slot` has of its own from its next start on.
-    pub fn own(&mut self, slot: usize) -> &mut Own {
-        self.owns.entry(slot).or_default()
+    pub fn overrides_mut(&mut self, slot: usize) -> &mut NodeOverrides {
+        self.overrides.entry(slot).or_default()
     }
 
     /// Returns what is done to the processes, from now on.
     #[must_use]
-    pub fn diary(&self) -> Diary {
-        self.diary.clone()
+    pub fn process_log(&self) -> ProcessLog {
+        self.events.clone()
     }
 
     /// Returns the process id of the node in `slot`, if it runs.
@@ -175,15 +175,15 @@ impl Group {
     /// That failure.
     pub fn with_logs<T>(&mut self, outcome: Outcome<T>) -> Outcome<T> {
         outcome.map_err(|failure| {
-            let ends = self.nodes.values().take(5).map(|node| node.process.log_end() + "\n");
-            let ends: String = ends.collect();
-            Failure::new(format!("{failure}\n{ends}logs are kept in {}", self.keep().display()))
+            let tails = self.nodes.values().take(5).map(|node| node.process.log_tail() + "\n");
+            let tails: String = tails.collect();
+            Failure::new(format!("{failure}\n{tails}logs are kept in {}", self.keep().display()))
         })
     }
 
     /// Asks all open endpoints who leads and votes.
-    pub async fn look(&self) -> View {
-        look(&self.open()).await
+    pub async fn view(&self) -> View {
+        fetch_view(&self.open()).await
     }
 
     /// Returns the place of the node that leads, by the latest term.
@@ -192,7 +192,7 @@ impl Group {
     /// When no node does for a long time.
     pub async fn leader(&self) -> Outcome<usize> {
         wait_for("a leader", FORM_DEADLINE, || async {
-            let view = self.look().await;
+            let view = self.view().await;
             view.leader().map(|leader| leader.slot).ok_or_else(|| Failure::new("nobody leads"))
         })
         .await
@@ -203,29 +203,29 @@ impl Group {
     /// # Errors
     /// When one does not within [`FORM_DEADLINE`].
     pub async fn start(&mut self, slots: &[usize]) -> Outcome {
-        self.start_apart(slots, &[]).await
+        self.start_staggered(slots, &[]).await
     }
 
     /// Starts nodes in the order of `slots` with these pauses after each, and only then waits until each serves.
     ///
     /// # Errors
     /// When one does not within [`FORM_DEADLINE`].
-    pub async fn start_apart(&mut self, slots: &[usize], pauses: &[Duration]) -> Outcome {
+    pub async fn start_staggered(&mut self, slots: &[usize], pauses: &[Duration]) -> Outcome {
         let expected =
             if self.starts.is_empty() && slots.len() > 1 { Some(slots.len()) } else { None };
         for slot in slots {
-            self.place(*slot)?;
+            self.assign_address(*slot)?;
         }
         let running: Vec<usize> = self.nodes.keys().copied().collect();
-        let near = if running.is_empty() { slots } else { &running };
+        let seed_slots = if running.is_empty() { slots } else { &running };
         let seeds: Vec<SocketAddr> =
-            near.iter().filter_map(|slot| self.listens.get(slot).copied()).collect();
+            seed_slots.iter().filter_map(|slot| self.addresses.get(slot).copied()).collect();
         let is_first = self.starts.is_empty() && slots.len() == 1;
         let seeds = if is_first { Vec::new() } else { seeds };
         let mut processes = Vec::new();
-        for (at, slot) in slots.iter().enumerate() {
+        for (index, slot) in slots.iter().enumerate() {
             processes.push((*slot, self.spawn(*slot, expected, &seeds)?));
-            if let Some(pause) = pauses.get(at) {
+            if let Some(pause) = pauses.get(index) {
                 sleep(*pause).await;
             }
         }
@@ -236,17 +236,17 @@ impl Group {
                 if code == 200 { Ok(()) } else { Err(Failure::new(body)) }
             })
             .await
-            .map_err(|failure| Failure::new(format!("{failure}; {}", node.process.log_end())))?;
+            .map_err(|failure| Failure::new(format!("{failure}; {}", node.process.log_tail())))?;
             let password = self.plan.network.is_some().then(|| PASSWORD.to_owned());
-            self.show(Endpoint { password, ..node.endpoint(slot) });
+            self.add_endpoint(Endpoint { password, ..node.endpoint(slot) });
             self.nodes.insert(slot, node);
         }
         Ok(())
     }
 
     /// Lets the nodes that start from now on find each other as processes of one machine do.
-    pub const fn meet(&mut self) {
-        self.is_meeting = true;
+    pub const fn use_rendezvous(&mut self) {
+        self.uses_rendezvous = true;
     }
 
     /// Sets the configuration file of the nodes that start from now on.
@@ -266,25 +266,25 @@ impl Group {
                 .log()
                 .contains(words)
                 .then_some(())
-                .ok_or_else(|| Failure::new(process.log_end()))
+                .ok_or_else(|| Failure::new(process.log_tail()))
         })
         .await?;
-        if process.ended()?.is_none() {
+        if process.try_wait()?.is_none() {
             process.signal(Signal::Kill)?;
         }
         process.wait(LEAVE_DEADLINE).await.map(drop)
     }
 
     /// Gives `slot` its address, which it keeps.
-    fn place(&mut self, slot: usize) -> Outcome {
+    fn assign_address(&mut self, slot: usize) -> Outcome {
         let listen = match &mut self.plan.network {
             Some(network) => SocketAddr::new(network.add(slot)?, 7370),
-            None if self.listens.contains_key(&slot) => return Ok(()),
+            None if self.addresses.contains_key(&slot) => return Ok(()),
             None => {
                 free_addresses(1)?.first().copied().ok_or_else(|| Failure::new("no free port"))?
             }
         };
-        self.listens.insert(slot, listen);
+        self.addresses.insert(slot, listen);
         Ok(())
     }
 
@@ -305,15 +305,16 @@ impl Group {
         let config = folder.join(format!("{name}.toml"));
         let resp = format!("\n[resp]\npassword = \"{PASSWORD}\"\n");
         let resp = if self.plan.network.is_some() { &resp } else { "" };
-        let own = self.plan.config.replace("{slot}", &slot.to_string());
-        let own = own.replace("{folder}", &folder.display().to_string());
-        std::fs::write(&config, format!("{own}{resp}"))?;
-        let listen = self.listens.get(&slot).copied();
-        let at = |port: u16| Some(SocketAddr::new(listen?.ip(), port).to_string());
+        let text = self.plan.config.replace("{slot}", &slot.to_string());
+        let text = text.replace("{folder}", &folder.display().to_string());
+        std::fs::write(&config, format!("{text}{resp}"))?;
+        let listen = self.addresses.get(&slot).copied();
+        let address = |port: u16| Some(SocketAddr::new(listen?.ip(), port).to_string());
         let in_network = self.plan.network.is_some();
-        let mut more = vec!["--config".to_owned(), config.display().to_string()];
+        let mut extra_args = vec!["--config".to_owned(), config.display().to_string()];
         if self.plan.durable {
-            more.extend(["--data-dir".to_owned(), self.data_folder(slot).display().to_string()]);
+            extra_args
+                .extend(["--data-dir".to_owned(), self.data_folder(slot).display().to_string()]);
         }
         let mut options = NodeOptions {
             name: name.clone(),
@@ -321,21 +322,21 @@ impl Group {
             seeds: seeds.to_vec(),
             bootstrap_expect: expected,
             secret_file: Some(self.secret_file.clone()),
-            resp: at(6379).filter(|_| in_network),
-            http: at(7380).filter(|_| in_network),
-            more,
+            resp: address(6379).filter(|_| in_network),
+            http: address(7380).filter(|_| in_network),
+            extra_args,
             ..NodeOptions::default()
         };
-        if self.is_meeting {
+        if self.uses_rendezvous {
             (options.seeds, options.bootstrap_expect, options.secret_file) =
                 (Vec::new(), None, None);
-            options.more.extend(["--rendezvous", "game"].map(str::to_owned));
+            options.extra_args.extend(["--rendezvous", "game"].map(str::to_owned));
         }
         let mut arguments = options.arguments();
-        let other = self.owns.get(&slot).and_then(|own| own.program.clone());
+        let custom_program = self.overrides.get(&slot).and_then(|text| text.program.clone());
         // A program with a node inside has the allocator of its own choice: glibc's keeps little of what is given back if it has one arena.
-        let arenas = other.as_ref().map(|_| ("MALLOC_ARENA_MAX", "1"));
-        let program = other.map_or_else(
+        let arenas = custom_program.as_ref().map(|_| ("MALLOC_ARENA_MAX", "1"));
+        let program = custom_program.map_or_else(
             || self.program.clone(),
             |(program, word)| {
                 arguments.splice(..1, [word]);
@@ -346,21 +347,23 @@ impl Group {
             if in_network { Network::command(slot, &program) } else { Command::new(&program) };
         command.args(arguments).current_dir(folder).envs(arenas);
         command.env("QUORATE_RENDEZVOUS", folder.join("meeting"));
-        command.envs(self.owns.get(&slot).map(|own| own.environment.clone()).unwrap_or_default());
-        self.diary.note(slot, Happening::Started);
+        command.envs(
+            self.overrides.get(&slot).map(|text| text.environment.clone()).unwrap_or_default(),
+        );
+        self.events.record(slot, ProcessEvent::Started);
         let process = Process::start(&name, command, folder)?;
-        self.diary.runs(slot, process.pid());
+        self.events.set_pid(slot, process.pid());
         Ok(process)
     }
 
-    fn show(&self, endpoint: Endpoint) {
+    fn add_endpoint(&self, endpoint: Endpoint) {
         self.endpoints.send_modify(|endpoints| {
             endpoints.retain(|other| other.slot != endpoint.slot);
             endpoints.push(endpoint);
         });
     }
 
-    fn hide(&self, slot: usize) {
+    fn remove_endpoint(&self, slot: usize) {
         self.endpoints.send_modify(|endpoints| endpoints.retain(|endpoint| endpoint.slot != slot));
     }
 
@@ -379,10 +382,10 @@ impl Group {
     pub async fn kill_all(&mut self, slots: &[usize]) -> Outcome {
         let mut dying = Vec::new();
         for slot in slots {
-            self.hide(*slot);
-            let mut node = self.take(*slot)?;
+            self.remove_endpoint(*slot);
+            let mut node = self.remove_node(*slot)?;
             node.process.signal(Signal::Kill)?;
-            self.diary.note(*slot, Happening::Killed);
+            self.events.record(*slot, ProcessEvent::Killed);
             dying.push(node);
         }
         for node in &mut dying {
@@ -398,13 +401,13 @@ impl Group {
     pub fn stopped(&mut self, slot: usize) -> Outcome<Option<String>> {
         let node = self.nodes.get_mut(&slot);
         let node = node.ok_or_else(|| Failure::new(format!("n{slot} does not run")))?;
-        let why = node.process.reason();
-        if !matches!(why, Ok(None)) {
-            self.diary.note(slot, Happening::Ended);
-            self.hide(slot);
-            self.take(slot)?;
+        let reason = node.process.exit_reason();
+        if !matches!(reason, Ok(None)) {
+            self.events.record(slot, ProcessEvent::Ended);
+            self.remove_endpoint(slot);
+            self.remove_node(slot)?;
         }
-        why
+        reason
     }
 
     /// Sends a signal to the node in `slot`, which stays in the list of endpoints.
@@ -415,13 +418,13 @@ impl Group {
         let node = self.nodes.get_mut(&slot);
         let node = node.ok_or_else(|| Failure::new(format!("n{slot} does not run")))?;
         // Noted on the side that says less: as stopped before it is, as going on before it does.
-        self.diary.note(
+        self.events.record(
             slot,
             match signal {
-                Signal::Term => Happening::Left,
-                Signal::Kill => Happening::Killed,
-                Signal::Stop => Happening::Paused,
-                Signal::Cont => Happening::Continued,
+                Signal::Term => ProcessEvent::Left,
+                Signal::Kill => ProcessEvent::Killed,
+                Signal::Stop => ProcessEvent::Paused,
+                Signal::Cont => ProcessEvent::Continued,
             },
         );
         node.process.signal(signal)
@@ -432,30 +435,30 @@ impl Group {
     /// # Errors
     /// When one does not end in time, or ends with a code other than 0.
     pub async fn leave(&mut self, slots: &[usize]) -> Outcome<Vec<Duration>> {
-        let begun = Instant::now();
+        let start = Instant::now();
         let mut leaving = Vec::new();
         for slot in slots {
-            let mut node = self.take(*slot)?;
+            let mut node = self.remove_node(*slot)?;
             // Its session ends now, but it answers until it is gone: what is bound through it meanwhile is still its own.
-            self.diary.note(*slot, Happening::SessionEnded);
+            self.events.record(*slot, ProcessEvent::SessionEnded);
             node.process.signal(Signal::Term)?;
-            self.hide(*slot);
+            self.remove_endpoint(*slot);
             leaving.push((*slot, node));
         }
         let mut times = Vec::new();
         for (slot, node) in &mut leaving {
             let status = node.process.wait(LEAVE_DEADLINE).await?;
-            self.diary.note(*slot, Happening::Left);
+            self.events.record(*slot, ProcessEvent::Left);
             if status.code() != Some(0) {
-                let text = format!("a leave ended with {status}; {}", node.process.log_end());
+                let text = format!("a leave ended with {status}; {}", node.process.log_tail());
                 return Err(Failure::new(text));
             }
-            times.push(begun.elapsed());
+            times.push(start.elapsed());
         }
         Ok(times)
     }
 
-    fn take(&mut self, slot: usize) -> Outcome<Node> {
+    fn remove_node(&mut self, slot: usize) -> Outcome<Node> {
         self.nodes.remove(&slot).ok_or_else(|| Failure::new(format!("n{slot} does not run")))
     }
 
@@ -463,11 +466,11 @@ impl Group {
     ///
     /// # Errors
     /// With the end of its log.
-    pub fn all_run(&mut self) -> Outcome {
+    pub fn ensure_running(&mut self) -> Outcome {
         for node in self.nodes.values_mut() {
-            if let Some(status) = node.process.ended()? {
+            if let Some(status) = node.process.try_wait()? {
                 let text =
-                    format!("a node ended by itself with {status}; {}", node.process.log_end());
+                    format!("a node ended by itself with {status}; {}", node.process.log_tail());
                 return Err(Failure::new(text));
             }
         }
@@ -478,17 +481,17 @@ impl Group {
     ///
     /// # Errors
     /// When it does not come to that within `patience`.
-    pub async fn settle(&mut self, voters: usize, patience: Duration) -> Outcome {
-        let what = format!("{voters} live voters, and everybody ready");
-        let settled = wait_for(&what, patience, || async {
+    pub async fn settle(&mut self, voters: usize, timeout: Duration) -> Outcome {
+        let label = format!("{voters} live voters, and everybody ready");
+        let settled = wait_for(&label, timeout, || async {
             let endpoints = self.open();
-            let view = look(&endpoints).await;
-            let is_so = view.voters(&endpoints) == Some((voters, voters))
+            let view = fetch_view(&endpoints).await;
+            let is_settled = view.voters(&endpoints) == Some((voters, voters))
                 && view.ready() == endpoints.len();
-            if is_so { Ok(()) } else { Err(Failure::new(format!("{view:?}"))) }
+            if is_settled { Ok(()) } else { Err(Failure::new(format!("{view:?}"))) }
         })
         .await;
-        self.all_run()?;
+        self.ensure_running()?;
         settled
     }
 }

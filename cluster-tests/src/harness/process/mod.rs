@@ -5,7 +5,7 @@
 //! value is dropped, also when a test panics.
 
 mod cluster;
-mod diary;
+mod event_log;
 mod group;
 mod quorate;
 mod redis;
@@ -19,14 +19,14 @@ use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
 pub use cluster::{Cluster, FORM_DEADLINE};
-pub use diary::Diary;
-pub use group::{Group, Own, Plan};
+pub use event_log::ProcessLog;
+pub use group::{Group, NodeOverrides, Plan};
 pub use quorate::{Node, NodeOptions, binary, http_get, keygen, status};
 pub use redis::{RedisServer, redis_server};
 #[cfg(windows)]
 pub use tokio::signal::windows::ctrl_break as terminations;
 use tokio::time::{Instant, sleep};
-pub use view::{Glimpse, View, look};
+pub use view::{NodeStatus, View, fetch_view};
 
 use crate::harness::failure::{Failure, Outcome};
 
@@ -81,14 +81,14 @@ impl Process {
         self.read("log")
     }
 
-    fn read(&self, ending: &str) -> String {
-        let bytes = std::fs::read(self.folder.join(format!("{}.{ending}", self.name)));
+    fn read(&self, extension: &str) -> String {
+        let bytes = std::fs::read(self.folder.join(format!("{}.{extension}", self.name)));
         String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
     }
 
     /// Returns the last lines of the log, for a failure's text, and before them the first panic, if there was one.
     #[must_use]
-    pub fn log_end(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let log = self.log();
         let lines: Vec<_> = log.lines().collect();
         let panic = lines.iter().position(|line| line.contains("panicked at"));
@@ -117,7 +117,7 @@ impl Process {
     ///
     /// # Errors
     /// When the system cannot tell.
-    pub fn ended(&mut self) -> Outcome<Option<ExitStatus>> {
+    pub fn try_wait(&mut self) -> Outcome<Option<ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
@@ -125,17 +125,17 @@ impl Process {
     ///
     /// # Errors
     /// When it has ended in any other way.
-    pub fn reason(&mut self) -> Outcome<Option<String>> {
-        let Some(status) = self.ended()? else { return Ok(None) };
+    pub fn exit_reason(&mut self) -> Outcome<Option<String>> {
+        let Some(status) = self.try_wait()? else { return Ok(None) };
         let log = self.log();
         // The second is a program of these tests with a node inside.
-        let says = |line| {
+        let message_in = |line| {
             ["quorate: ", "cluster-tests: "].iter().find_map(|it| str::strip_prefix(line, *it))
         };
-        let why = log.lines().rev().find_map(says);
-        match (status.code(), why) {
-            (Some(1), Some(why)) if !log.contains("panicked at") => Ok(Some(why.to_owned())),
-            _ => Err(Failure::new(format!("ended with {status}; {}", self.log_end()))),
+        let reason = log.lines().rev().find_map(message_in);
+        match (status.code(), reason) {
+            (Some(1), Some(reason)) if !log.contains("panicked at") => Ok(Some(reason.to_owned())),
+            _ => Err(Failure::new(format!("ended with {status}; {}", self.log_tail()))),
         }
     }
 
@@ -143,15 +143,15 @@ impl Process {
     ///
     /// # Errors
     /// When it does not end within `patience`.
-    pub async fn wait(&mut self, patience: Duration) -> Outcome<ExitStatus> {
-        let deadline = Instant::now() + patience;
+    pub async fn wait(&mut self, timeout: Duration) -> Outcome<ExitStatus> {
+        let deadline = Instant::now() + timeout;
         loop {
-            if let Some(status) = self.ended()? {
+            if let Some(status) = self.try_wait()? {
                 return Ok(status);
             }
             if Instant::now() > deadline {
                 let text =
-                    format!("{} still runs after {patience:?}; {}", self.name, self.log_end());
+                    format!("{} still runs after {timeout:?}; {}", self.name, self.log_tail());
                 return Err(Failure::new(text));
             }
             sleep(Duration::from_millis(5)).await;
@@ -209,7 +209,7 @@ pub async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<
 ///
 /// # Errors
 /// When that cannot be started.
-pub fn suite(verb: &str, words: &[OsString]) -> Outcome<ExitCode> {
+pub fn exec_suite(verb: &str, words: &[OsString]) -> Outcome<ExitCode> {
     let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("run"));
     command.env("QUORATE_BIN", binary()?).env("QUORATE_TEST_WITH", std::env::current_exe()?);
     command.arg(verb).args(words);
@@ -290,17 +290,17 @@ pub fn processor_time(pid: u32) -> Outcome<Duration> {
 ///
 /// # Errors
 /// When `patience` is over, with what `check` said last.
-pub async fn wait_for<T, F, W>(what: &str, patience: Duration, mut check: F) -> Outcome<T>
+pub async fn wait_for<T, F, W>(label: &str, timeout: Duration, mut check: F) -> Outcome<T>
 where
     F: FnMut() -> W,
     W: Future<Output = Outcome<T>>,
 {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     loop {
         match check().await {
-            Ok(found) => return Ok(found),
+            Ok(value) => return Ok(value),
             Err(failure) if Instant::now() > deadline => {
-                return Err(failure.during(format!("waited {patience:?} for {what}")));
+                return Err(failure.during(format!("waited {timeout:?} for {label}")));
             }
             Err(_) => sleep(Duration::from_millis(10)).await,
         }
@@ -313,12 +313,12 @@ where
 /// When the system has none.
 pub fn free_addresses(count: usize) -> Outcome<Vec<SocketAddr>> {
     // All are held until all are found, so that no two are the same.
-    let mut held = Vec::new();
-    while held.len() < count {
+    let mut sockets = Vec::new();
+    while sockets.len() < count {
         let tcp = TcpListener::bind("127.0.0.1:0")?;
         if let Ok(udp) = UdpSocket::bind(tcp.local_addr()?) {
-            held.push((tcp, udp));
+            sockets.push((tcp, udp));
         }
     }
-    held.iter().map(|(tcp, _)| Ok(tcp.local_addr()?)).collect()
+    sockets.iter().map(|(tcp, _)| Ok(tcp.local_addr()?)).collect()
 }

@@ -27,15 +27,15 @@ pub fn binary() -> Outcome<PathBuf> {
     if let Some(path) = std::env::var_os("QUORATE_BIN") {
         return Ok(PathBuf::from(path));
     }
-    let this = std::env::current_exe()?;
+    let current_exe = std::env::current_exe()?;
     // target/<profile>/cluster-tests or target/<profile>/deps/<test>-<hash>
-    let folder = this.ancestors().skip(1).find(|path| !path.ends_with("deps"));
+    let folder = current_exe.ancestors().skip(1).find(|path| !path.ends_with("deps"));
     let folder = folder.ok_or_else(|| Failure::new("the test program lies in no folder"))?;
     let program = folder.join("quorate").with_extension(std::env::consts::EXE_EXTENSION);
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let newest = newest(&root.join("src"))?.max(modified(&root.join("Cargo.toml")));
+    let newest = newest_mtime(&root.join("src"))?.max(modified(&root.join("Cargo.toml")));
     if modified(&program) < newest {
-        say(&format!("{} is missing or out of date: building it", program.display()));
+        print_notice(&format!("{} is missing or out of date: building it", program.display()));
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let mut build = Command::new(cargo);
         build.current_dir(&root).args([
@@ -64,7 +64,7 @@ pub fn binary() -> Outcome<PathBuf> {
 }
 
 #[expect(clippy::print_stderr, reason = "the person at the terminal must know what the pause is")]
-fn say(text: &str) {
+fn print_notice(text: &str) {
     eprintln!("{text}");
 }
 
@@ -72,12 +72,12 @@ fn modified(path: &Path) -> SystemTime {
     std::fs::metadata(path).and_then(|data| data.modified()).unwrap_or(SystemTime::UNIX_EPOCH)
 }
 
-fn newest(folder: &Path) -> Outcome<SystemTime> {
+fn newest_mtime(folder: &Path) -> Outcome<SystemTime> {
     let mut latest = modified(folder);
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
         let time = if entry.file_type()?.is_dir() {
-            newest(&entry.path())?
+            newest_mtime(&entry.path())?
         } else {
             modified(&entry.path())
         };
@@ -118,7 +118,7 @@ pub struct NodeOptions {
     /// `--http`; a free loopback port if not given
     pub http: Option<String>,
     /// Further arguments
-    pub more: Vec<String>,
+    pub extra_args: Vec<String>,
     /// What its environment has beside that of this process
     pub environment: BTreeMap<String, String>,
     /// How many files the process may open, if that is to be less than this program may
@@ -136,13 +136,13 @@ impl NodeOptions {
     /// When the file cannot be written.
     pub fn configure(&mut self, folder: &Path, text: &str) -> Outcome {
         let file = folder.join(format!("{}.toml", self.name));
-        self.more.extend(["--config".to_owned(), file.display().to_string()]);
+        self.extra_args.extend(["--config".to_owned(), file.display().to_string()]);
         Ok(std::fs::write(file, text)?)
     }
 
     /// Lets it keep its state in `folder`.
-    pub fn keep_in(&mut self, folder: &Path) {
-        self.more.extend(["--data-dir".to_owned(), folder.display().to_string()]);
+    pub fn set_data_dir(&mut self, folder: &Path) {
+        self.extra_args.extend(["--data-dir".to_owned(), folder.display().to_string()]);
     }
 
     /// Writes the whole command line.
@@ -165,7 +165,7 @@ impl NodeOptions {
         }
         add("--resp", self.resp.clone().unwrap_or_else(|| "127.0.0.1:0".into()));
         add("--http", self.http.clone().unwrap_or_else(|| "127.0.0.1:0".into()));
-        line.extend(self.more.iter().cloned());
+        line.extend(self.extra_args.iter().cloned());
         line
     }
 }
@@ -191,8 +191,8 @@ impl Node {
     /// # Errors
     /// When the program cannot be started.
     pub fn spawn(program: &Path, options: &NodeOptions, folder: &Path) -> Outcome<Process> {
-        let this = std::env::current_exe()?;
-        let program = if options.is_embedded { &this } else { program };
+        let current_exe = std::env::current_exe()?;
+        let program = if options.is_embedded { &current_exe } else { program };
         let mut command = super::command(program, options.files_max, options.data_max);
         command.args(options.arguments()).envs(&options.environment).current_dir(folder);
         Process::start(&options.name, command, folder)
@@ -202,11 +202,11 @@ impl Node {
     ///
     /// # Errors
     /// When the process ends or the line does not come within `patience`.
-    pub async fn ready(mut process: Process, patience: Duration) -> Outcome<Self> {
-        let line = wait_for("the ready line", patience, || {
+    pub async fn ready(mut process: Process, timeout: Duration) -> Outcome<Self> {
+        let line = wait_for("the ready line", timeout, || {
             let line =
                 process.output().lines().find(|line| line.starts_with("ready ")).map(str::to_owned);
-            let ended = process.ended().ok().flatten();
+            let ended = process.try_wait().ok().flatten();
             async move {
                 match (line, ended) {
                     (Some(line), _) => Ok(Ok(line)),
@@ -216,8 +216,8 @@ impl Node {
             }
         })
         .await
-        .and_then(|found| found)
-        .map_err(|failure| Failure::new(format!("{failure}; {}", process.log_end())))?;
+        .and_then(|result| result)
+        .map_err(|failure| Failure::new(format!("{failure}; {}", process.log_tail())))?;
         let field = |name: &str| {
             let value =
                 line.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
@@ -244,7 +244,7 @@ impl Node {
     ///
     /// # Errors
     /// When it does not within [`super::FORM_DEADLINE`].
-    pub async fn serves(&self) -> Outcome {
+    pub async fn wait_until_serving(&self) -> Outcome {
         let served = wait_for("a first write", super::FORM_DEADLINE, || async {
             let mut client = self.client().await?;
             for line in ["SET cluster-tests:ready 1", "DEL cluster-tests:ready"] {
@@ -256,7 +256,7 @@ impl Node {
         });
         served
             .await
-            .map_err(|failure| Failure::new(format!("{failure}; {}", self.process.log_end())))
+            .map_err(|failure| Failure::new(format!("{failure}; {}", self.process.log_tail())))
     }
 
     /// Returns where it is reached, as the node in `slot`.

@@ -44,8 +44,8 @@ impl RedisServer {
     ///
     /// # Errors
     /// When it does not answer within ten seconds.
-    pub async fn start_at(program: &Path, address: SocketAddr, more: &[&str]) -> Outcome<Self> {
-        Self::start_command(Command::new(program), address, more).await
+    pub async fn start_at(program: &Path, address: SocketAddr, args: &[&str]) -> Outcome<Self> {
+        Self::start_command(Command::new(program), address, args).await
     }
 
     /// The same for a command that ends in the program.
@@ -55,13 +55,13 @@ impl RedisServer {
     pub async fn start_command(
         mut command: Command,
         address: SocketAddr,
-        more: &[&str],
+        args: &[&str],
     ) -> Outcome<Self> {
         let folder = tempfile::tempdir()?;
         command.current_dir(folder.path());
         command.args(["--bind", "127.0.0.1", "--port", &address.port().to_string()]);
         command.args(["--save", "", "--appendonly", "no"]);
-        command.args(more);
+        command.args(args);
         let process = Process::start("redis", command, folder.path())?;
         wait_for("redis-server", Duration::from_secs(10), || async {
             let reply = Client::connect(address).await?.ask("PING").await?;

@@ -14,11 +14,11 @@ use super::quorate::status;
 use crate::harness::endpoint::Endpoint;
 
 /// How long a node may take to tell its status.
-const PATIENCE: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What one node says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Glimpse {
+pub struct NodeStatus {
     /// Its place.
     pub slot: usize,
     /// `leader`, `follower` or `observer`.
@@ -35,15 +35,15 @@ pub struct Glimpse {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct View {
     /// One for each node that answered, in the order of the endpoints.
-    pub glimpses: Vec<Glimpse>,
+    pub statuses: Vec<NodeStatus>,
 }
 
 impl View {
     /// Returns the one that leads: of several that think so, the one of the latest term.
     #[must_use]
-    pub fn leader(&self) -> Option<&Glimpse> {
-        let leaders = self.glimpses.iter().filter(|glimpse| glimpse.role == "leader");
-        leaders.max_by_key(|glimpse| glimpse.term)
+    pub fn leader(&self) -> Option<&NodeStatus> {
+        let leaders = self.statuses.iter().filter(|node| node.role == "leader");
+        leaders.max_by_key(|node| node.term)
     }
 
     /// Returns how many vote, and how many of them are behind `endpoints`, by the word of the leader.
@@ -58,31 +58,30 @@ impl View {
     /// Returns how many nodes serve.
     #[must_use]
     pub fn ready(&self) -> usize {
-        self.glimpses.iter().filter(|glimpse| glimpse.state == "ready").count()
+        self.statuses.iter().filter(|node| node.state == "ready").count()
     }
 }
 
 /// Asks all `endpoints` at once.
-pub async fn look(endpoints: &[Endpoint]) -> View {
-    let mut asked = JoinSet::new();
+pub async fn fetch_view(endpoints: &[Endpoint]) -> View {
+    let mut requests = JoinSet::new();
     for endpoint in endpoints {
-        asked.spawn(glimpse(endpoint.slot, endpoint.http));
+        requests.spawn(fetch_status(endpoint.slot, endpoint.http));
     }
-    let mut glimpses: Vec<Glimpse> = asked.join_all().await.into_iter().flatten().collect();
-    glimpses
-        .sort_by_key(|glimpse| endpoints.iter().position(|endpoint| endpoint.slot == glimpse.slot));
-    View { glimpses }
+    let mut statuses: Vec<NodeStatus> = requests.join_all().await.into_iter().flatten().collect();
+    statuses.sort_by_key(|node| endpoints.iter().position(|endpoint| endpoint.slot == node.slot));
+    View { statuses }
 }
 
-async fn glimpse(slot: usize, http: SocketAddr) -> Option<Glimpse> {
-    let told = timeout(PATIENCE, status(http)).await.ok()?.ok()?;
-    let text = |path: &str| told.pointer(path).and_then(Value::as_str).map(str::to_owned);
-    let voters = told.pointer("/voters")?.as_array()?;
-    Some(Glimpse {
+async fn fetch_status(slot: usize, http: SocketAddr) -> Option<NodeStatus> {
+    let json = timeout(STATUS_TIMEOUT, status(http)).await.ok()?.ok()?;
+    let text = |path: &str| json.pointer(path).and_then(Value::as_str).map(str::to_owned);
+    let voters = json.pointer("/voters")?.as_array()?;
+    Some(NodeStatus {
         slot,
         role: text("/raft/role")?,
         state: text("/node/state")?,
-        term: told.pointer("/raft/term")?.as_u64()?,
+        term: json.pointer("/raft/term")?.as_u64()?,
         voters: voters.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
     })
 }
@@ -92,8 +91,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_two_who_lead_the_one_of_the_later_term_does() {
-        let glimpse = |slot, role: &str, term, voters: &[&str]| Glimpse {
+    fn the_leader_with_the_higher_term_wins() {
+        let node = |slot, role: &str, term, voters: &[&str]| NodeStatus {
             slot,
             role: role.into(),
             state: "ready".into(),
@@ -101,10 +100,10 @@ mod tests {
             voters: voters.iter().map(|id| (*id).to_owned()).collect(),
         };
         let view = View {
-            glimpses: vec![
-                glimpse(1, "leader", 3, &["a", "b"]),
-                glimpse(2, "leader", 4, &["a", "b", "c"]),
-                glimpse(3, "follower", 9, &[]),
+            statuses: vec![
+                node(1, "leader", 3, &["a", "b"]),
+                node(2, "leader", 4, &["a", "b", "c"]),
+                node(3, "follower", 9, &[]),
             ],
         };
         assert_eq!(view.leader().map(|leader| leader.slot), Some(2));

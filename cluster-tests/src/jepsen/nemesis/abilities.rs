@@ -47,38 +47,38 @@ impl fmt::Display for Ability {
 /// All of them, with a word on each: where it was found, or why it is missing.
 #[derive(Debug, Clone, Default)]
 pub struct Abilities {
-    found: BTreeMap<Ability, Result<String, String>>,
+    results: BTreeMap<Ability, Result<String, String>>,
 }
 
 impl Abilities {
     /// Tries all of them. `network` is the reason that [`crate::harness::network::enter`] gave, if it could not.
     #[must_use]
     pub fn probe(network: Option<&str>) -> Self {
-        let mut found = BTreeMap::new();
+        let mut results = BTreeMap::new();
         for ability in Ability::ALL {
-            let told = match ability {
-                Ability::Root => root(),
+            let result = match ability {
+                Ability::Root => probe_root(),
                 Ability::Network => {
-                    network.map_or_else(|| Ok("here".into()), |why| Err(why.into()))
+                    network.map_or_else(|| Ok("here".into()), |reason| Err(reason.into()))
                 }
-                Ability::Tun => tun(),
-                Ability::Loop => loops(),
+                Ability::Tun => probe_tun(),
+                Ability::Loop => probe_loop_mount(),
                 Ability::Faketime => faketime(),
-                Ability::Strace => strace(),
+                Ability::Strace => probe_strace(),
             };
-            found.insert(ability, told);
+            results.insert(ability, result);
         }
-        Self { found }
+        Self { results }
     }
 
     /// Returns what was found of `ability`: where it is, or why it is missing.
     ///
     /// # Errors
     /// With the reason.
-    pub fn of(&self, ability: Ability) -> Result<&str, &str> {
-        match self.found.get(&ability) {
-            Some(Ok(place)) => Ok(place),
-            Some(Err(why)) => Err(why),
+    pub fn get(&self, ability: Ability) -> Result<&str, &str> {
+        match self.results.get(&ability) {
+            Some(Ok(location)) => Ok(location),
+            Some(Err(reason)) => Err(reason),
             None => Err("not tried"),
         }
     }
@@ -87,7 +87,7 @@ impl Abilities {
     #[must_use]
     pub fn missing(&self, family: Family) -> Option<String> {
         let missing = family.needs().iter().filter_map(|ability| {
-            self.of(*ability).err().map(|why| format!("needs {ability}: {why}"))
+            self.get(*ability).err().map(|reason| format!("needs {ability}: {reason}"))
         });
         let reasons: Vec<String> = missing.collect();
         (!reasons.is_empty()).then(|| reasons.join("; "))
@@ -96,11 +96,11 @@ impl Abilities {
 
 impl fmt::Display for Abilities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, (ability, told)) in self.found.iter().enumerate() {
-            let comma = if at == 0 { "" } else { "; " };
-            match told {
-                Ok(place) => write!(f, "{comma}{ability}: {place}")?,
-                Err(why) => write!(f, "{comma}{ability}: missing ({why})")?,
+        for (index, (ability, result)) in self.results.iter().enumerate() {
+            let comma = if index == 0 { "" } else { "; " };
+            match result {
+                Ok(location) => write!(f, "{comma}{ability}: {location}")?,
+                Err(reason) => write!(f, "{comma}{ability}: missing ({reason})")?,
             }
         }
         Ok(())
@@ -108,17 +108,17 @@ impl fmt::Display for Abilities {
 }
 
 /// Runs `line` with a shell, and gives what it prints or complains of.
-fn told(line: &str) -> Result<String, String> {
+fn run_shell(line: &str) -> Result<String, String> {
     let output = Command::new("sh").args(["-c", line]).stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("sh: {error}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().replace('\n', "; ");
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
-fn root() -> Result<String, String> {
+fn probe_root() -> Result<String, String> {
     let map = std::fs::read_to_string("/proc/self/uid_map").map_err(|error| error.to_string())?;
     let fields: Vec<&str> = map.split_whitespace().collect();
-    let uid = told("id -u")?;
+    let uid = run_shell("id -u")?;
     match (uid.as_str(), fields.as_slice()) {
         ("0", ["0", "0", "4294967295"]) => Ok("here".into()),
         ("0", _) => Err("root in a user namespace only".into()),
@@ -126,14 +126,14 @@ fn root() -> Result<String, String> {
     }
 }
 
-fn tun() -> Result<String, String> {
+fn probe_tun() -> Result<String, String> {
     // A device that goes with its maker: nothing is left behind.
-    told("ip tuntap add dev probe0 mode tun && ip link del probe0").map(|_| "here".into())
+    run_shell("ip tuntap add dev probe0 mode tun && ip link del probe0").map(|_| "here".into())
 }
 
 /// Mounts a small image, and takes it away again.
-fn loops() -> Result<String, String> {
-    told(
+fn probe_loop_mount() -> Result<String, String> {
+    run_shell(
         "set -e; folder=$(mktemp -d); trap 'umount $folder/mnt 2>/dev/null; rm -rf $folder' EXIT; \
          truncate -s 4M $folder/img; mkfs.ext4 -q $folder/img; mkdir $folder/mnt; \
          mount -o loop $folder/img $folder/mnt",
@@ -146,18 +146,18 @@ fn loops() -> Result<String, String> {
 /// # Errors
 /// When it is not installed, or shifts no clock.
 pub fn faketime() -> Result<String, String> {
-    let found = told(
+    let path = run_shell(
         "set -- /usr/lib/*/faketime/libfaketimeMT.so.1 /usr/lib/faketime/libfaketimeMT.so.1 \
          /usr/local/lib/faketime/libfaketimeMT.so.1; \
          for file; do if [ -e \"$file\" ]; then echo \"$file\"; exit 0; fi; done; \
          echo 'libfaketimeMT.so.1 is not installed' >&2; exit 1",
     )?;
-    let year = told(&format!("LD_PRELOAD={found} FAKETIME='@2001-02-03 04:05:06' date +%Y"))?;
-    if year == "2001" { Ok(found) } else { Err(format!("{found} does not shift the clock")) }
+    let year = run_shell(&format!("LD_PRELOAD={path} FAKETIME='@2001-02-03 04:05:06' date +%Y"))?;
+    if year == "2001" { Ok(path) } else { Err(format!("{path} does not shift the clock")) }
 }
 
-fn strace() -> Result<String, String> {
-    told(
+fn probe_strace() -> Result<String, String> {
+    run_shell(
         "command -v strace >/dev/null || { echo 'strace is not installed' >&2; exit 1; }; \
          sleep 5 & child=$!; timeout 3 strace -qq -o /dev/null -p $child -e trace=fdatasync \
          -e inject=fdatasync:error=EIO >/dev/null 2>/tmp/strace.$$ & tracer=$!; \
@@ -175,10 +175,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_told_with_its_reason() {
+    fn missing_ability_is_reported_with_its_reason() {
         let mut abilities = Abilities::default();
-        abilities.found.insert(Ability::Network, Ok("here".into()));
-        abilities.found.insert(Ability::Tun, Err("no /dev/net/tun".into()));
+        abilities.results.insert(Ability::Network, Ok("here".into()));
+        abilities.results.insert(Ability::Tun, Err("no /dev/net/tun".into()));
         assert_eq!(abilities.missing(Family::Halves), None);
         assert_eq!(
             abilities.missing(Family::Packets).as_deref(),

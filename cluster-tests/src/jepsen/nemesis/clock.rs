@@ -11,36 +11,36 @@ use std::time::Duration;
 use quorate::time::Clock as WallClock;
 use tokio::time::{Instant, sleep};
 
-use super::recovery::{names, recovered, start_somehow};
-use super::whom::Whom;
-use super::{Ability, Family, Fault, Field, Harm, Mode};
-use crate::harness::chance::Chance;
+use super::recovery::{await_recovery, names, start_staggered};
+use super::target::Target;
+use super::{Ability, Family, Fault, FaultEnv, Injector, Mode};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::wait_for;
+use crate::harness::rng::Rng;
 
-const FAST: Mode = "fast clock on a follower";
-const SLOW: Mode = "slow clock on a follower";
+const FAST_CLOCK: Mode = "fast clock on a follower";
+const SLOW_CLOCK: Mode = "slow clock on a follower";
 const MODES: [Mode; 6] = [
     "leader's clock bumped",
     "follower's clock bumped",
     "leader's clock swings",
     "follower's clock swings",
-    FAST,
-    SLOW,
+    FAST_CLOCK,
+    SLOW_CLOCK,
 ];
 /// How long a moved clock may take to be seen.
-const SEEN: Duration = Duration::from_secs(3);
+const SHIFT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How exact the clock is read, beside the time that the question takes.
-const EXACT: i64 = 2;
-const DAY: i64 = 24 * 3_600_000;
+const TOLERANCE_MS: i64 = 2;
+const DAY_MS: i64 = 24 * 3_600_000;
 
 /// What is on.
 #[derive(Debug, Clone, PartialEq)]
-enum On {
+enum ClockFault {
     /// These nodes are shifted.
     Bump(Vec<usize>),
     /// This node's clock goes there and back by so many milliseconds, this often.
-    Swing { slot: usize, by: i64, every: Duration },
+    Swing { slot: usize, by_ms: i64, period: Duration },
     /// This node's clocks run at another rate.
     Rate(usize),
 }
@@ -48,35 +48,35 @@ enum On {
 /// See the head of this file.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
-    on: Option<On>,
+    active: Option<ClockFault>,
     /// Set where other faults are on at the same time: then no node is started with another rate.
-    pub(super) spares_starts: bool,
+    pub(super) avoid_restarts: bool,
 }
 
 /// Draws by how many milliseconds a clock jumps: ±11 ms to ±288 s, each power of 1.5 alike, or a day.
-fn jump(chance: &mut Chance) -> i64 {
-    let power = 6 + i32::try_from(chance.below(27)).unwrap_or(0);
+fn random_jump(rng: &mut Rng) -> i64 {
+    let power = 6 + i32::try_from(rng.below(27)).unwrap_or(0);
     let size = 1.5_f64.powi(power);
     #[expect(clippy::cast_possible_truncation, reason = "at most 1.5^31, which is 288 s")]
-    let size = if power == 32 { DAY } else { size as i64 };
-    if chance.below(2) == 0 { size } else { -size }
+    let size = if power == 32 { DAY_MS } else { size as i64 };
+    if rng.below(2) == 0 { size } else { -size }
 }
 
 /// Writes milliseconds as the seconds that `libfaketime` reads.
 #[must_use]
-pub(super) fn seconds(millis: i64) -> String {
+pub(super) fn format_offset(millis: i64) -> String {
     let sign = if millis < 0 { '-' } else { '+' };
     let size = millis.unsigned_abs();
     format!("{sign}{}.{:03}", size / 1_000, size % 1_000)
 }
 
-fn file(field: &Field, slot: usize) -> PathBuf {
-    field.group.folder().join(format!("n{slot}.clock"))
+fn clock_file(env: &FaultEnv, slot: usize) -> PathBuf {
+    env.group.folder().join(format!("n{slot}.clock"))
 }
 
 /// Shifts the clock of the node in `slot` to this many milliseconds beside the machine's.
-fn shift(field: &Field, slot: usize, millis: i64) -> Outcome {
-    set_wall_clock(&file(field, slot), millis)
+fn shift(env: &FaultEnv, slot: usize, millis: i64) -> Outcome {
+    set_wall_clock(&clock_file(env, slot), millis)
 }
 
 /// Sets the clock that follows `file` to this many milliseconds beside the machine's.
@@ -86,19 +86,19 @@ fn shift(field: &Field, slot: usize, millis: i64) -> Outcome {
 pub fn set_wall_clock(file: &Path, millis: i64) -> Outcome {
     // Renamed into place, so that no process reads half of it.
     let next = file.with_extension("next");
-    std::fs::write(&next, seconds(millis) + "\n")?;
+    std::fs::write(&next, format_offset(millis) + "\n")?;
     Ok(std::fs::rename(next, file)?)
 }
 
 /// The environment of a node whose wall clock follows its file.
-fn steered(field: &Field, slot: usize) -> Outcome<BTreeMap<String, String>> {
-    let library = field.abilities.of(Ability::Faketime).map_err(Failure::new)?;
-    Ok(steered_by(library, &file(field, slot)))
+fn node_faketime_vars(env: &FaultEnv, slot: usize) -> Outcome<BTreeMap<String, String>> {
+    let library = env.abilities.get(Ability::Faketime).map_err(Failure::new)?;
+    Ok(faketime_vars(library, &clock_file(env, slot)))
 }
 
 /// The environment of a process whose wall clock alone follows `file`, by `libfaketime` at `library`.
 #[must_use]
-pub fn steered_by(library: &str, file: &Path) -> BTreeMap<String, String> {
+pub fn faketime_vars(library: &str, file: &Path) -> BTreeMap<String, String> {
     let file = file.display().to_string();
     let pairs = [
         ("LD_PRELOAD", library.to_owned()),
@@ -115,194 +115,205 @@ fn now() -> i64 {
 }
 
 /// Reads how far the clock of the node in `slot` is beside this one, at least and at most, in milliseconds.
-async fn offset(field: &Field, slot: usize) -> Outcome<(i64, i64)> {
-    let endpoints = field.group.open();
+async fn offset(env: &FaultEnv, slot: usize) -> Outcome<(i64, i64)> {
+    let endpoints = env.group.open();
     let endpoint = endpoints.iter().find(|endpoint| endpoint.slot == slot);
     let mut client =
         endpoint.ok_or_else(|| Failure::new(format!("n{slot} has no endpoint")))?.open().await?;
-    let asked = now();
+    let sent_at = now();
     // TIME tells the time of the cluster where this machine's is far from it.
     let reply = client.call(&[b"INFO", b"server"]).await?;
-    let told = now();
+    let received_at = now();
     let text = reply.bytes().and_then(|bytes| std::str::from_utf8(bytes).ok()).unwrap_or_default();
     let micros = text.lines().find_map(|line| line.strip_prefix("server_time_usec:"));
     let Some(time) = micros.and_then(|micros| micros.parse::<i64>().ok()).map(|it| it / 1_000)
     else {
         return Err(Failure::new(format!("INFO answers {reply}")));
     };
-    Ok((time - told - EXACT, time - asked + EXACT))
+    Ok((time - received_at - TOLERANCE_MS, time - sent_at + TOLERANCE_MS))
 }
 
 /// Waits until the clock of the node in `slot` is seen `millis` beside this one.
-async fn seen(field: &Field, slot: usize, millis: i64) -> Outcome {
-    wait_for("the clock to be seen", SEEN, || async {
-        let (least, most) = offset(field, slot).await?;
+async fn await_offset(env: &FaultEnv, slot: usize, millis: i64) -> Outcome {
+    wait_for("the clock to be seen", SHIFT_TIMEOUT, || async {
+        let (min, max) = offset(env, slot).await?;
         // Too slow an answer cannot tell a moved clock from one that is not.
-        let is_clear = millis == 0 || most - least < millis.abs();
-        if is_clear && (least..=most).contains(&millis) {
+        let is_conclusive = millis == 0 || max - min < millis.abs();
+        if is_conclusive && (min..=max).contains(&millis) {
             return Ok(());
         }
-        Err(Failure::new(format!("n{slot} is between {least} and {most} ms off, not {millis}")))
+        Err(Failure::new(format!("n{slot} is between {min} and {max} ms off, not {millis}")))
     })
     .await
 }
 
 /// Waits until the clock of the node in `slot` is seen to run at about `percent` of this one's rate.
-async fn seen_rate(field: &Field, slot: usize, percent: i64) -> Outcome {
-    let (begun, first) = (now(), offset(field, slot).await?.0);
+async fn verify_rate(env: &FaultEnv, slot: usize, percent: i64) -> Outcome {
+    let (start, first) = (now(), offset(env, slot).await?.0);
     sleep(Duration::from_secs(2)).await;
-    let (ended, last) = (now(), offset(field, slot).await?.0);
-    let is = (last - first) * 100 / (ended - begun).max(1) + 100;
-    if (is - percent).abs() <= 12 {
+    let (end, last) = (now(), offset(env, slot).await?.0);
+    let measured = (last - first) * 100 / (end - start).max(1) + 100;
+    if (measured - percent).abs() <= 12 {
         return Ok(());
     }
-    Err(Failure::new(format!("n{slot} runs at {is} % of this clock, not at {percent} %")))
+    Err(Failure::new(format!("n{slot} runs at {measured} % of this clock, not at {percent} %")))
 }
 
 /// Lets the node in `slot` leave and starts it again with this environment.
-async fn start_with(
-    field: &mut Field,
+async fn restart_with(
+    env: &mut FaultEnv,
     slot: usize,
     environment: BTreeMap<String, String>,
 ) -> Outcome {
-    if field.group.pid(slot).is_some() {
-        field.group.leave(&[slot]).await?;
+    if env.group.pid(slot).is_some() {
+        env.group.leave(&[slot]).await?;
     }
-    field.group.own(slot).environment = environment;
-    start_somehow(field, &[slot]).await
+    env.group.overrides_mut(slot).environment = environment;
+    start_staggered(env, &[slot]).await
 }
 
 impl Clock {
-    async fn bump(field: &mut Field, slots: &[usize]) -> Outcome<String> {
-        let mut told = Vec::new();
+    async fn bump(env: &mut FaultEnv, slots: &[usize]) -> Outcome<String> {
+        let mut shifts = Vec::new();
         for slot in slots {
-            let by = jump(&mut field.chance);
-            shift(field, *slot, by)?;
-            told.push((*slot, by));
+            let by_ms = random_jump(&mut env.rng);
+            shift(env, *slot, by_ms)?;
+            shifts.push((*slot, by_ms));
         }
-        for (slot, by) in &told {
-            seen(field, *slot, *by).await?;
+        for (slot, by_ms) in &shifts {
+            await_offset(env, *slot, *by_ms).await?;
         }
-        let words: Vec<String> =
-            told.iter().map(|(slot, by)| format!("n{slot} by {} s", seconds(*by))).collect();
-        Ok(words.join(", "))
+        let parts: Vec<String> = shifts
+            .iter()
+            .map(|(slot, by_ms)| format!("n{slot} by {} s", format_offset(*by_ms)))
+            .collect();
+        Ok(parts.join(", "))
     }
 
-    async fn swing(field: &Field, slot: usize, by: i64, every: Duration) -> Outcome<String> {
-        shift(field, slot, by)?;
-        seen(field, slot, by).await?;
-        Ok(format!("n{slot} by {} s every {} ms", seconds(by), every.as_millis()))
+    async fn swing(env: &FaultEnv, slot: usize, by_ms: i64, period: Duration) -> Outcome<String> {
+        shift(env, slot, by_ms)?;
+        await_offset(env, slot, by_ms).await?;
+        Ok(format!("n{slot} by {} s every {} ms", format_offset(by_ms), period.as_millis()))
     }
 
     /// Starts a follower with another rate. It is a follower since a leader's deadlines go by its timers, at whatever rate they
     /// run: the checker could not tell which keys it expires early.
-    async fn rate(field: &mut Field, slot: usize, percent: i64) -> Outcome<String> {
-        let mut environment = steered(field, slot)?;
+    async fn rate(env: &mut FaultEnv, slot: usize, percent: i64) -> Outcome<String> {
+        let mut environment = node_faketime_vars(env, slot)?;
         environment.remove("FAKETIME_TIMESTAMP_FILE");
         environment.remove("FAKETIME_DONT_FAKE_MONOTONIC");
         let rate = format!("+0 x{}.{:02}", percent / 100, percent % 100);
         environment.insert("FAKETIME".into(), rate);
-        start_with(field, slot, environment).await?;
-        seen_rate(field, slot, percent).await?;
-        recovered(field).await?;
+        restart_with(env, slot, environment).await?;
+        verify_rate(env, slot, percent).await?;
+        await_recovery(env).await?;
         Ok(format!("n{slot} at {percent} %"))
     }
 
     /// Sets every clock right.
-    pub(super) async fn undo(&mut self, field: &mut Field) -> Outcome {
-        match self.on.take() {
+    pub(super) async fn undo(&mut self, env: &mut FaultEnv) -> Outcome {
+        match self.active.take() {
             None => Ok(()),
-            Some(On::Rate(slot)) => {
-                shift(field, slot, 0)?;
-                let environment = steered(field, slot)?;
-                start_with(field, slot, environment).await?;
-                seen(field, slot, 0).await
+            Some(ClockFault::Rate(slot)) => {
+                shift(env, slot, 0)?;
+                let environment = node_faketime_vars(env, slot)?;
+                restart_with(env, slot, environment).await?;
+                await_offset(env, slot, 0).await
             }
-            Some(On::Bump(slots)) => {
-                slots.iter().try_for_each(|slot| shift(field, *slot, 0))?;
-                for slot in slots.iter().filter(|slot| field.group.pid(**slot).is_some()) {
-                    seen(field, *slot, 0).await?;
+            Some(ClockFault::Bump(slots)) => {
+                slots.iter().try_for_each(|slot| shift(env, *slot, 0))?;
+                for slot in slots.iter().filter(|slot| env.group.pid(**slot).is_some()) {
+                    await_offset(env, *slot, 0).await?;
                 }
                 Ok(())
             }
-            Some(On::Swing { slot, .. }) => {
-                shift(field, slot, 0)?;
-                if field.group.pid(slot).is_some() { seen(field, slot, 0).await } else { Ok(()) }
+            Some(ClockFault::Swing { slot, .. }) => {
+                shift(env, slot, 0)?;
+                if env.group.pid(slot).is_some() {
+                    await_offset(env, slot, 0).await
+                } else {
+                    Ok(())
+                }
             }
         }
     }
 
-    async fn begin(&mut self, field: &mut Field, mode: Mode, slots: Vec<usize>) -> Outcome<String> {
+    async fn begin(
+        &mut self,
+        env: &mut FaultEnv,
+        mode: Mode,
+        slots: Vec<usize>,
+    ) -> Outcome<String> {
         let Some(slot) = slots.first().copied() else { return Err(Failure::new("no node")) };
-        if mode == FAST || mode == SLOW {
-            self.on = Some(On::Rate(slot));
-            return Self::rate(field, slot, if mode == FAST { 150 } else { 70 }).await;
+        if mode == FAST_CLOCK || mode == SLOW_CLOCK {
+            self.active = Some(ClockFault::Rate(slot));
+            return Self::rate(env, slot, if mode == FAST_CLOCK { 150 } else { 70 }).await;
         }
         if mode.ends_with("swings") {
-            let by = jump(&mut field.chance);
-            let every = field.chance.between(Duration::from_millis(4), Duration::from_secs(1));
-            self.on = Some(On::Swing { slot, by, every });
-            return Self::swing(field, slot, by, every).await;
+            let by_ms = random_jump(&mut env.rng);
+            let period = env.rng.between(Duration::from_millis(4), Duration::from_secs(1));
+            self.active = Some(ClockFault::Swing { slot, by_ms, period });
+            return Self::swing(env, slot, by_ms, period).await;
         }
-        self.on = Some(On::Bump(slots.clone()));
-        Self::bump(field, &slots).await
+        self.active = Some(ClockFault::Bump(slots.clone()));
+        Self::bump(env, &slots).await
     }
 }
 
-impl Harm for Clock {
+impl Injector for Clock {
     fn required(&self, _nodes: usize) -> Vec<Mode> {
         MODES.to_vec()
     }
 
-    async fn prepare(&mut self, field: &mut Field) -> Outcome {
-        for slot in field.slots.clone() {
-            shift(field, slot, 0)?;
-            field.group.own(slot).environment = steered(field, slot)?;
+    async fn prepare(&mut self, env: &mut FaultEnv) -> Outcome {
+        for slot in env.slots.clone() {
+            shift(env, slot, 0)?;
+            env.group.overrides_mut(slot).environment = node_faketime_vars(env, slot)?;
         }
         Ok(())
     }
 
-    async fn install(&mut self, field: &mut Field) -> Fault {
-        let last = if self.spares_starts { MODES.len() - 2 } else { MODES.len() };
-        let mut mode = field.turn(Family::Clock, MODES.get(..last).unwrap_or(&MODES));
-        while self.spares_starts && (mode == FAST || mode == SLOW) {
-            mode = field.turn(Family::Clock, MODES.get(..last).unwrap_or(&MODES));
+    async fn install(&mut self, env: &mut FaultEnv) -> Fault {
+        let last = if self.avoid_restarts { MODES.len() - 2 } else { MODES.len() };
+        let mut mode = env.next_mode(Family::Clock, MODES.get(..last).unwrap_or(&MODES));
+        while self.avoid_restarts && (mode == FAST_CLOCK || mode == SLOW_CLOCK) {
+            mode = env.next_mode(Family::Clock, MODES.get(..last).unwrap_or(&MODES));
         }
-        let whom = if mode.starts_with("leader") { Whom::Leader } else { Whom::Follower };
-        let mut slots = match whom.choose(field).await {
+        let target = if mode.starts_with("leader") { Target::Leader } else { Target::Follower };
+        let mut slots = match target.choose(env).await {
             Ok(slots) => slots,
             Err(failure) => return Fault::skipped(Family::Clock, mode, failure.to_string()),
         };
         // Every other time another node's clock is wrong too, and differently.
-        if mode.ends_with("bumped") && field.chance.below(2) == 0 {
-            let other = field.draw(1, &slots);
-            slots.extend(super::recovery::running(field, &other));
+        if mode.ends_with("bumped") && env.rng.below(2) == 0 {
+            let other = env.pick_slots(1, &slots);
+            slots.extend(super::recovery::running(env, &other));
         }
-        match self.begin(field, mode, slots.clone()).await {
-            Ok(told) => Fault::installed(Family::Clock, mode, told),
+        match self.begin(env, mode, slots.clone()).await {
+            Ok(detail) => Fault::installed(Family::Clock, mode, detail),
             Err(failure) => {
                 Fault::indeterminate(Family::Clock, mode, format!("{}: {failure}", names(&slots)))
             }
         }
     }
 
-    async fn hold(&mut self, field: &mut Field, time: Duration) -> Outcome {
+    async fn hold(&mut self, env: &mut FaultEnv, time: Duration) -> Outcome {
         let until = Instant::now() + time;
-        if let Some(On::Swing { slot, by, every }) = self.on.clone() {
-            let mut is_off = true;
-            while Instant::now() + every < until {
-                sleep(every).await;
-                is_off = !is_off;
-                shift(field, slot, if is_off { by } else { 0 })?;
+        if let Some(ClockFault::Swing { slot, by_ms, period }) = self.active.clone() {
+            let mut is_shifted = true;
+            while Instant::now() + period < until {
+                sleep(period).await;
+                is_shifted = !is_shifted;
+                shift(env, slot, if is_shifted { by_ms } else { 0 })?;
             }
         }
         sleep(until.saturating_duration_since(Instant::now())).await;
         Ok(())
     }
 
-    async fn heal(&mut self, field: &mut Field) -> Outcome {
-        self.undo(field).await?;
-        recovered(field).await
+    async fn heal(&mut self, env: &mut FaultEnv) -> Outcome {
+        self.undo(env).await?;
+        await_recovery(env).await
     }
 }
 
@@ -312,19 +323,23 @@ mod tests {
 
     #[test]
     fn jumps_reach_from_milliseconds_to_a_day_both_ways() {
-        let mut chance = Chance::new(Some(1));
-        let drawn: Vec<i64> = (0..2_000).map(|_| jump(&mut chance)).collect();
-        assert!(drawn.iter().all(|by| (11..=288_000).contains(&by.abs()) || by.abs() == DAY));
-        for wanted in [11, -11, 287_626, -287_626, DAY, -DAY] {
-            assert!(drawn.contains(&wanted), "{wanted}");
+        let mut rng = Rng::new(Some(1));
+        let jumps: Vec<i64> = (0..2_000).map(|_| random_jump(&mut rng)).collect();
+        assert!(
+            jumps
+                .iter()
+                .all(|by_ms| (11..=288_000).contains(&by_ms.abs()) || by_ms.abs() == DAY_MS)
+        );
+        for expected in [11, -11, 287_626, -287_626, DAY_MS, -DAY_MS] {
+            assert!(jumps.contains(&expected), "{expected}");
         }
     }
 
     #[test]
     fn milliseconds_are_written_as_seconds() {
-        assert_eq!(seconds(0), "+0.000");
-        assert_eq!(seconds(-11), "-0.011");
-        assert_eq!(seconds(287_626), "+287.626");
-        assert_eq!(seconds(-DAY), "-86400.000");
+        assert_eq!(format_offset(0), "+0.000");
+        assert_eq!(format_offset(-11), "-0.011");
+        assert_eq!(format_offset(287_626), "+287.626");
+        assert_eq!(format_offset(-DAY_MS), "-86400.000");
     }
 }

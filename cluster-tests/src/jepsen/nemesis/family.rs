@@ -125,10 +125,10 @@ impl Family {
 
     /// Returns how long a fault of it lasts, at least and at most: a mix holds until several of its families have moved.
     #[must_use]
-    pub const fn lasts(self) -> (Duration, Duration) {
+    pub const fn duration_range(self) -> (Duration, Duration) {
         let is_mix = matches!(self, Self::Mixed | Self::MixedAlive);
-        let (least, most) = if is_mix { (20, 40) } else { (2, 6) };
-        (Duration::from_secs(least), Duration::from_secs(most))
+        let (min, max) = if is_mix { (20, 40) } else { (2, 6) };
+        (Duration::from_secs(min), Duration::from_secs(max))
     }
 
     /// Tells whether its nodes must keep their state on disk for the faults to mean anything.
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_read_back_as_themselves() {
+    fn names_round_trip() {
         for family in Family::ALL.into_iter().chain([Family::MixedAlive, Family::None]) {
             assert_eq!(family.name().parse(), Ok(family));
         }

@@ -9,21 +9,21 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::kill::wipe;
-use super::recovery::{names, recovered, running, voted};
-use super::whom::Whom;
-use super::{Family, Fault, Field, Harm, Mode};
-use crate::harness::chance::Chance;
+use super::recovery::{await_recovery, await_voters, names, running};
+use super::target::Target;
+use super::{Family, Fault, FaultEnv, Injector, Mode};
 use crate::harness::failure::{Failure, Outcome};
+use crate::harness::rng::Rng;
 
 const JOIN: Mode = "fresh nodes join";
 const LEAVE: Mode = "a node leaves";
-const LEADER: Mode = "the leader leaves";
+const LEADER_LEAVE: Mode = "the leader leaves";
 const REPLACE: Mode = "a dead node is replaced";
-const MODES: [Mode; 4] = [JOIN, LEAVE, LEADER, REPLACE];
+const MODES: [Mode; 4] = [JOIN, LEAVE, LEADER_LEAVE, REPLACE];
 /// The fewest nodes.
-const LEAST: usize = 3;
+const NODES_MIN: usize = 3;
 /// How many nodes there may be beyond those of the field.
-const MORE: usize = 2;
+const EXTRA_NODES_MAX: usize = 2;
 
 /// See the head of this file.
 #[derive(Debug, Default)]
@@ -40,54 +40,54 @@ enum Step {
 }
 
 /// Draws what is done next with `live` nodes, of whom `most` may be.
-fn step(chance: &mut Chance, live: usize, most: usize) -> Option<Step> {
+fn random_step(rng: &mut Rng, live: usize, max: usize) -> Option<Step> {
     let mut steps = Vec::new();
-    if live < most {
+    if live < max {
         steps.push(Step::Join);
     }
-    if live > LEAST {
+    if live > NODES_MIN {
         steps.push(Step::Leave);
     }
     // The dead one and the fresh one count both, for a while.
-    if live > LEAST && live < most {
+    if live > NODES_MIN && live < max {
         steps.push(Step::Replace);
     }
-    chance.pick(&steps)
+    rng.pick(&steps)
 }
 
 /// Returns the places that may be taken: those of the field, and two more.
-fn places(field: &Field) -> Vec<usize> {
-    let last = field.slots.iter().max().copied().unwrap_or(0);
-    field.slots.iter().copied().chain(last + 1..=last + MORE).collect()
+fn all_slots(env: &FaultEnv) -> Vec<usize> {
+    let last = env.slots.iter().max().copied().unwrap_or(0);
+    env.slots.iter().copied().chain(last + 1..=last + EXTRA_NODES_MAX).collect()
 }
 
 /// Starts `count` nodes that have never been here.
-async fn join(field: &mut Field, count: usize) -> Outcome<Vec<usize>> {
-    let free = places(field).into_iter().filter(|slot| field.group.pid(*slot).is_none());
+async fn join(env: &mut FaultEnv, count: usize) -> Outcome<Vec<usize>> {
+    let free = all_slots(env).into_iter().filter(|slot| env.group.pid(*slot).is_none());
     // Those beyond the field first, so that it is one of its own nodes that will have left.
     let mut free: Vec<usize> = free.collect();
     free.reverse();
     free.truncate(count);
     for slot in &free {
-        wipe(field, *slot)?;
+        wipe(env, *slot)?;
     }
-    field.group.start(&free).await?;
-    voted(field).await?;
+    env.group.start(&free).await?;
+    await_voters(env).await?;
     Ok(free)
 }
 
 /// Lets the node in `slot` leave, and sees that its vote is gone.
-async fn leave(field: &mut Field, slot: usize) -> Outcome {
-    let id = field
+async fn leave(env: &mut FaultEnv, slot: usize) -> Outcome {
+    let id = env
         .group
         .open()
         .into_iter()
         .find(|endpoint| endpoint.slot == slot)
         .map(|endpoint| endpoint.id);
-    field.group.leave(&[slot]).await?;
-    wipe(field, slot)?;
-    voted(field).await?;
-    let view = field.group.look().await;
+    env.group.leave(&[slot]).await?;
+    wipe(env, slot)?;
+    await_voters(env).await?;
+    let view = env.group.view().await;
     match (view.leader(), id) {
         (Some(leader), Some(id)) if leader.voters.contains(&id) => {
             Err(Failure::new(format!("n{slot} has left and still votes")))
@@ -97,110 +97,110 @@ async fn leave(field: &mut Field, slot: usize) -> Outcome {
 }
 
 /// Kills the node in `slot` for good and starts another in its stead.
-async fn replace(field: &mut Field, slot: usize) -> Outcome<Vec<usize>> {
-    field.group.kill(slot).await?;
-    let joined = join(field, 1).await?;
+async fn replace(env: &mut FaultEnv, slot: usize) -> Outcome<Vec<usize>> {
+    env.group.kill(slot).await?;
+    let joined = join(env, 1).await?;
     // The other may have taken its very place.
     if !joined.contains(&slot) {
-        wipe(field, slot)?;
+        wipe(env, slot)?;
     }
     Ok(joined)
 }
 
 impl Membership {
-    async fn begin(&mut self, field: &mut Field, mode: Mode) -> Outcome<String> {
+    async fn begin(&mut self, env: &mut FaultEnv, mode: Mode) -> Outcome<String> {
         self.changed = true;
         if mode == JOIN {
-            let count = 1 + field.chance.below(MORE);
-            return Ok(names(&join(field, count).await?));
+            let count = 1 + env.rng.below(EXTRA_NODES_MAX);
+            return Ok(names(&join(env, count).await?));
         }
-        let whom = if mode == LEADER { Whom::Leader } else { Whom::Follower };
+        let target = if mode == LEADER_LEAVE { Target::Leader } else { Target::Follower };
         // Three must be left.
-        let joined = if field.slots.len() <= LEAST && mode != REPLACE {
-            format!(" after {} came", names(&join(field, 1).await?))
+        let joined = if env.slots.len() <= NODES_MIN && mode != REPLACE {
+            format!(" after {} came", names(&join(env, 1).await?))
         } else {
             String::new()
         };
-        let slots = whom.choose(field).await?;
+        let slots = target.choose(env).await?;
         let slot = slots.first().copied().ok_or_else(|| Failure::new("no node"))?;
         if mode == REPLACE {
-            let fresh = replace(field, slot).await?;
+            let fresh = replace(env, slot).await?;
             return Ok(format!("n{slot} by {}", names(&fresh)));
         }
-        leave(field, slot).await?;
+        leave(env, slot).await?;
         Ok(format!("n{slot}{joined}"))
     }
 
-    async fn go_on(field: &mut Field) -> Outcome {
-        let all = places(field);
-        let live = running(field, &all);
-        match step(&mut field.chance, live.len(), all.len()) {
+    async fn apply_random_step(env: &mut FaultEnv) -> Outcome {
+        let all = all_slots(env);
+        let live = running(env, &all);
+        match random_step(&mut env.rng, live.len(), all.len()) {
             None => Ok(()),
-            Some(Step::Join) => join(field, 1).await.map(drop),
-            Some(Step::Leave) => match field.chance.pick(&live) {
-                Some(slot) => leave(field, slot).await,
+            Some(Step::Join) => join(env, 1).await.map(drop),
+            Some(Step::Leave) => match env.rng.pick(&live) {
+                Some(slot) => leave(env, slot).await,
                 None => Ok(()),
             },
-            Some(Step::Replace) => match field.chance.pick(&live) {
-                Some(slot) => replace(field, slot).await.map(drop),
+            Some(Step::Replace) => match env.rng.pick(&live) {
+                Some(slot) => replace(env, slot).await.map(drop),
                 None => Ok(()),
             },
         }
     }
 
     /// Brings back exactly the nodes of the field.
-    pub(super) async fn undo(&mut self, field: &mut Field) -> Outcome {
+    pub(super) async fn undo(&mut self, env: &mut FaultEnv) -> Outcome {
         if !std::mem::take(&mut self.changed) {
             return Ok(());
         }
-        let live = running(field, &places(field));
-        let away: Vec<usize> =
-            field.slots.iter().copied().filter(|slot| !live.contains(slot)).collect();
-        for slot in &away {
-            wipe(field, *slot)?;
+        let live = running(env, &all_slots(env));
+        let missing: Vec<usize> =
+            env.slots.iter().copied().filter(|slot| !live.contains(slot)).collect();
+        for slot in &missing {
+            wipe(env, *slot)?;
         }
-        if !away.is_empty() {
-            field.group.start(&away).await?;
-            voted(field).await?;
+        if !missing.is_empty() {
+            env.group.start(&missing).await?;
+            await_voters(env).await?;
         }
         for slot in live {
-            if !field.slots.contains(&slot) {
-                leave(field, slot).await?;
+            if !env.slots.contains(&slot) {
+                leave(env, slot).await?;
             }
         }
         Ok(())
     }
 }
 
-impl Harm for Membership {
+impl Injector for Membership {
     fn required(&self, _nodes: usize) -> Vec<Mode> {
         MODES.to_vec()
     }
 
-    async fn install(&mut self, field: &mut Field) -> Fault {
-        let mode = field.turn(Family::Membership, &MODES);
-        match self.begin(field, mode).await {
-            Ok(told) => Fault::installed(Family::Membership, mode, told),
+    async fn install(&mut self, env: &mut FaultEnv) -> Fault {
+        let mode = env.next_mode(Family::Membership, &MODES);
+        match self.begin(env, mode).await {
+            Ok(detail) => Fault::installed(Family::Membership, mode, detail),
             Err(failure) => Fault::indeterminate(Family::Membership, mode, failure.to_string()),
         }
     }
 
-    async fn hold(&mut self, field: &mut Field, time: Duration) -> Outcome {
+    async fn hold(&mut self, env: &mut FaultEnv, time: Duration) -> Outcome {
         let until = Instant::now() + time;
         loop {
-            let calm = field.chance.between(Duration::from_millis(300), Duration::from_secs(3));
-            sleep(calm.min(until.saturating_duration_since(Instant::now()))).await;
+            let pause = env.rng.between(Duration::from_millis(300), Duration::from_secs(3));
+            sleep(pause.min(until.saturating_duration_since(Instant::now()))).await;
             if Instant::now() >= until {
                 return Ok(());
             }
             self.changed = true;
-            Self::go_on(field).await?;
+            Self::apply_random_step(env).await?;
         }
     }
 
-    async fn heal(&mut self, field: &mut Field) -> Outcome {
-        self.undo(field).await?;
-        recovered(field).await
+    async fn heal(&mut self, env: &mut FaultEnv) -> Outcome {
+        self.undo(env).await?;
+        await_recovery(env).await
     }
 }
 
@@ -209,20 +209,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_stay_between_three_and_two_more() {
+    fn cluster_size_stays_within_bounds() {
         for nodes in 3..=7 {
-            let (mut chance, mut live, mut seen) = (Chance::new(Some(5)), nodes, Vec::new());
+            let (mut rng, mut live, mut seen) = (Rng::new(Some(5)), nodes, Vec::new());
             for _ in 0..5_000 {
-                match step(&mut chance, live, nodes + MORE) {
+                match random_step(&mut rng, live, nodes + EXTRA_NODES_MAX) {
                     Some(Step::Join) => live += 1,
                     Some(Step::Leave) => live -= 1,
-                    Some(Step::Replace) => assert!(live > LEAST && live < nodes + MORE),
+                    Some(Step::Replace) => {
+                        assert!(live > NODES_MIN && live < nodes + EXTRA_NODES_MAX)
+                    }
                     None => {}
                 }
-                assert!((LEAST..=nodes + MORE).contains(&live), "{live} of {nodes}");
+                assert!((NODES_MIN..=nodes + EXTRA_NODES_MAX).contains(&live), "{live} of {nodes}");
                 seen.push(live);
             }
-            assert!(seen.contains(&LEAST) && seen.contains(&(nodes + MORE)), "{nodes}");
+            assert!(
+                seen.contains(&NODES_MIN) && seen.contains(&(nodes + EXTRA_NODES_MAX)),
+                "{nodes}"
+            );
         }
     }
 }

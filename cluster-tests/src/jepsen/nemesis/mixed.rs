@@ -10,29 +10,29 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::recovery::recovered;
-use super::{Family, Fault, Field, Harm, Mode, One};
-use crate::harness::chance::Chance;
+use super::recovery::await_recovery;
+use super::{Family, FamilyInjector, Fault, FaultEnv, Injector, Mode};
 use crate::harness::failure::Outcome;
+use crate::harness::rng::Rng;
 
-const CALM: Mode = "no faults for a while";
+const NO_FAULTS: Mode = "no faults for a while";
 const MODES: [Mode; 3] = ["one family", "two families together", "three families together"];
 /// How many families the mixes after the first ones have, each once in an order that chance gives, then again.
-const SIZES: [Mode; 6] = [CALM, MODES[0], MODES[1], MODES[1], MODES[2], MODES[2]];
+const SIZES: [Mode; 6] = [NO_FAULTS, MODES[0], MODES[1], MODES[1], MODES[2], MODES[2]];
 /// How long there are no faults at the most.
-const CALM_MAX: Duration = Duration::from_secs(5);
+const FAULT_FREE_MAX: Duration = Duration::from_secs(5);
 /// How long one family of a mix holds before the next one has its turn to move.
-const TURN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(2_500));
+const TIME_SLICE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(2_500));
 
 /// See the head of this file.
 #[derive(Debug)]
 pub(super) struct Mixed {
     /// `mixed` or `mixed-alive`.
     family: Family,
-    all: BTreeMap<Family, One>,
-    on: Vec<Family>,
+    injectors: BTreeMap<Family, FamilyInjector>,
+    active: Vec<Family>,
     /// How many mixes there were. The first ones have one family, two and three, so that a short run has seen them.
-    begun: usize,
+    mix_count: usize,
 }
 
 /// What families have in common for the rules of mixing.
@@ -42,10 +42,10 @@ enum Kind {
     Packets,
     Clock,
     Pause,
-    End,
+    Crash,
     Sync,
     Membership,
-    Whole,
+    Unmixable,
 }
 
 const fn kind(family: Family) -> Kind {
@@ -60,19 +60,19 @@ const fn kind(family: Family) -> Kind {
         Family::Packets => Kind::Packets,
         Family::Clock => Kind::Clock,
         Family::Pause => Kind::Pause,
-        Family::Kill | Family::PowerCut | Family::FullDisk => Kind::End,
+        Family::Kill | Family::PowerCut | Family::FullDisk => Kind::Crash,
         Family::SyncError => Kind::Sync,
         Family::Membership => Kind::Membership,
-        Family::None | Family::Mixed | Family::MixedAlive => Kind::Whole,
+        Family::None | Family::Mixed | Family::MixedAlive => Kind::Unmixable,
     }
 }
 
 /// Tells whether a family is in the mix of this name.
-const fn belongs(family: Family, mix: Family) -> bool {
+const fn is_in_mix(family: Family, mix: Family) -> bool {
     match kind(family) {
         Kind::Cut | Kind::Packets | Kind::Clock | Kind::Pause => true,
-        Kind::End | Kind::Sync | Kind::Membership => matches!(mix, Family::Mixed),
-        Kind::Whole => false,
+        Kind::Crash | Kind::Sync | Kind::Membership => matches!(mix, Family::Mixed),
+        Kind::Unmixable => false,
     }
 }
 
@@ -82,46 +82,46 @@ fn may_coincide(one: Family, other: Family) -> bool {
     let fits = |one: Kind, other: Kind| match one {
         // A node that is started takes its machine's clock as it finds it, so none is started by a wrong one.
         Kind::Clock => matches!(other, Kind::Cut | Kind::Packets | Kind::Pause),
-        Kind::Cut => matches!(other, Kind::Pause | Kind::End),
+        Kind::Cut => matches!(other, Kind::Pause | Kind::Crash),
         // A sync that fails is seen by writes, a change of members by votes: neither comes about behind a cut or a pause.
-        Kind::Packets => matches!(other, Kind::Pause | Kind::End | Kind::Sync | Kind::Membership),
-        Kind::Pause => other == Kind::End,
-        Kind::End | Kind::Sync | Kind::Membership | Kind::Whole => false,
+        Kind::Packets => matches!(other, Kind::Pause | Kind::Crash | Kind::Sync | Kind::Membership),
+        Kind::Pause => other == Kind::Crash,
+        Kind::Crash | Kind::Sync | Kind::Membership | Kind::Unmixable => false,
     };
-    one != Kind::Whole && other != Kind::Whole && (fits(one, other) || fits(other, one))
+    one != Kind::Unmixable && other != Kind::Unmixable && (fits(one, other) || fits(other, one))
 }
 
 /// Draws up to `count` of `families` that may hold together, in the order in which they begin.
-fn draw(chance: &mut Chance, families: &[Family], count: usize) -> Vec<Family> {
-    let (mut left, mut drawn) = (families.to_vec(), Vec::new());
-    while drawn.len() < count && !left.is_empty() {
-        let family = left.swap_remove(chance.below(left.len()));
-        if drawn.iter().all(|other| may_coincide(family, *other)) {
-            drawn.push(family);
+fn pick_families(rng: &mut Rng, families: &[Family], count: usize) -> Vec<Family> {
+    let (mut remaining, mut picked) = (families.to_vec(), Vec::new());
+    while picked.len() < count && !remaining.is_empty() {
+        let family = remaining.swap_remove(rng.below(remaining.len()));
+        if picked.iter().all(|other| may_coincide(family, *other)) {
+            picked.push(family);
         }
     }
-    drawn.sort_by_key(|family| place(*family));
-    drawn
+    picked.sort_by_key(|family| install_order(*family));
+    picked
 }
 
 /// Faults begin in this order and end in the order of [`end`].
-const fn place(family: Family) -> u8 {
+const fn install_order(family: Family) -> u8 {
     match kind(family) {
         Kind::Clock => 0,
         Kind::Sync | Kind::Membership => 1,
         Kind::Cut | Kind::Packets => 2,
-        Kind::End => 3,
+        Kind::Crash => 3,
         // Last: only who still runs is stopped.
-        Kind::Pause | Kind::Whole => 4,
+        Kind::Pause | Kind::Unmixable => 4,
     }
 }
 
 /// A node becomes ready only when it reaches a majority that runs: so the network first, then who is stopped, then starts.
-const fn end(family: Family) -> u8 {
+const fn heal_order(family: Family) -> u8 {
     match kind(family) {
         Kind::Cut | Kind::Packets => 0,
         Kind::Pause => 1,
-        Kind::Sync | Kind::Membership | Kind::End | Kind::Whole => 2,
+        Kind::Sync | Kind::Membership | Kind::Crash | Kind::Unmixable => 2,
         Kind::Clock => 3,
     }
 }
@@ -129,98 +129,101 @@ const fn end(family: Family) -> u8 {
 impl Mixed {
     /// Makes the mix of this name.
     pub(super) fn new(family: Family) -> Self {
-        Self { family, all: BTreeMap::new(), on: Vec::new(), begun: 0 }
+        Self { family, injectors: BTreeMap::new(), active: Vec::new(), mix_count: 0 }
     }
 }
 
-impl Harm for Mixed {
+impl Injector for Mixed {
     fn required(&self, _nodes: usize) -> Vec<Mode> {
         MODES.get(..2).unwrap_or(&MODES).to_vec()
     }
 
-    async fn prepare(&mut self, field: &mut Field) -> Outcome {
-        for family in Family::ALL.into_iter().filter(|it| belongs(*it, self.family)) {
-            let Some(mut one) = One::new(family) else { continue };
-            if let Some(why) = field.abilities.missing(family) {
-                field.modes.record(&Fault::skipped(family, "every mode", why));
+    async fn prepare(&mut self, env: &mut FaultEnv) -> Outcome {
+        for family in Family::ALL.into_iter().filter(|it| is_in_mix(*it, self.family)) {
+            let Some(mut injector) = FamilyInjector::new(family) else { continue };
+            if let Some(reason) = env.abilities.missing(family) {
+                env.modes.record(&Fault::skipped(family, "every mode", reason));
                 continue;
             }
-            one.prepare(field).await?;
-            self.all.insert(family, one);
+            injector.prepare(env).await?;
+            self.injectors.insert(family, injector);
         }
         Ok(())
     }
 
-    async fn install(&mut self, field: &mut Field) -> Fault {
-        let families: Vec<Family> = self.all.keys().copied().collect();
-        let first = MODES.get(self.begun).copied();
-        let size = first.unwrap_or_else(|| field.turn(self.family, &SIZES));
-        self.begun += 1;
+    async fn install(&mut self, env: &mut FaultEnv) -> Fault {
+        let families: Vec<Family> = self.injectors.keys().copied().collect();
+        let first = MODES.get(self.mix_count).copied();
+        let size = first.unwrap_or_else(|| env.next_mode(self.family, &SIZES));
+        self.mix_count += 1;
         let count = MODES.iter().position(|mode| *mode == size).map_or(0, |at| at + 1);
-        self.on = draw(&mut field.chance, &families, count);
-        let (is_alone, mut told, mut there) = (self.on.len() == 1, Vec::new(), 0);
-        let may_end = is_alone && self.family == Family::Mixed;
-        let nodes_come = self.on.contains(&Family::Membership);
-        for family in &self.on {
-            let Some(one) = self.all.get_mut(family) else { continue };
-            match one {
-                One::Kill(kill) => kill.spares_data = !is_alone,
-                One::Clock(clock) => clock.spares_starts = !may_end,
-                One::Packets(packets) => packets.nodes_come = nodes_come,
-                One::Partition(_)
-                | One::Flapping(_)
-                | One::Pause(_)
-                | One::Power(_)
-                | One::Disk(_)
-                | One::Sync(_)
-                | One::Membership(_) => {}
+        self.active = pick_families(&mut env.rng, &families, count);
+        let (is_alone, mut details, mut installed) = (self.active.len() == 1, Vec::new(), 0);
+        let may_restart = is_alone && self.family == Family::Mixed;
+        let nodes_join = self.active.contains(&Family::Membership);
+        for family in &self.active {
+            let Some(injector) = self.injectors.get_mut(family) else { continue };
+            match injector {
+                FamilyInjector::Kill(kill) => kill.keep_data = !is_alone,
+                FamilyInjector::Clock(clock) => clock.avoid_restarts = !may_restart,
+                FamilyInjector::Packets(packets) => packets.nodes_join = nodes_join,
+                FamilyInjector::Partition(_)
+                | FamilyInjector::Flapping(_)
+                | FamilyInjector::Pause(_)
+                | FamilyInjector::Power(_)
+                | FamilyInjector::Disk(_)
+                | FamilyInjector::Sync(_)
+                | FamilyInjector::Membership(_) => {}
             }
-            let fault = one.install(field).await;
-            field.modes.record(&fault);
-            there += usize::from(fault.is_installed());
-            told.push(fault.to_string());
+            let fault = injector.install(env).await;
+            env.modes.record(&fault);
+            installed += usize::from(fault.is_installed());
+            details.push(fault.to_string());
         }
-        let told = told.join("; ");
-        match there.checked_sub(1).and_then(|at| MODES.get(at)) {
-            Some(mode) => Fault::installed(self.family, mode, told),
-            None if self.on.is_empty() => Fault::installed(self.family, CALM, "no faults"),
-            None => Fault::indeterminate(self.family, MODES.first().unwrap_or(&CALM), told),
+        let details = details.join("; ");
+        match installed.checked_sub(1).and_then(|at| MODES.get(at)) {
+            Some(mode) => Fault::installed(self.family, mode, details),
+            None if self.active.is_empty() => Fault::installed(self.family, NO_FAULTS, "no faults"),
+            None => Fault::indeterminate(self.family, MODES.first().unwrap_or(&NO_FAULTS), details),
         }
     }
 
-    async fn hold(&mut self, field: &mut Field, time: Duration) -> Outcome {
-        let time = if self.on.is_empty() { time.min(CALM_MAX) } else { time };
+    async fn hold(&mut self, env: &mut FaultEnv, time: Duration) -> Outcome {
+        let time = if self.active.is_empty() { time.min(FAULT_FREE_MAX) } else { time };
         let until = Instant::now() + time;
         let mut turn = 0;
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = until.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 return Ok(());
             }
-            let length =
-                if self.on.len() == 1 { left } else { field.chance.between(TURN.0, TURN.1) };
-            let family = self.on.get(turn % self.on.len().max(1));
-            match family.and_then(|family| self.all.get_mut(family)) {
-                Some(one) => one.hold(field, length.min(left)).await?,
-                None => sleep(left).await,
+            let length = if self.active.len() == 1 {
+                remaining
+            } else {
+                env.rng.between(TIME_SLICE.0, TIME_SLICE.1)
+            };
+            let family = self.active.get(turn % self.active.len().max(1));
+            match family.and_then(|family| self.injectors.get_mut(family)) {
+                Some(injector) => injector.hold(env, length.min(remaining)).await?,
+                None => sleep(remaining).await,
             }
             turn += 1;
         }
     }
 
-    async fn heal(&mut self, field: &mut Field) -> Outcome {
-        let mut on = std::mem::take(&mut self.on);
-        on.sort_by_key(|family| end(*family));
+    async fn heal(&mut self, env: &mut FaultEnv) -> Outcome {
+        let mut active = std::mem::take(&mut self.active);
+        active.sort_by_key(|family| heal_order(*family));
         let mut result = Ok(());
-        for family in on {
-            if let Some(one) = self.all.get_mut(&family) {
-                let undone = one.undo(field).await;
+        for family in active {
+            if let Some(injector) = self.injectors.get_mut(&family) {
+                let undone = injector.undo(env).await;
                 // All of them are ended, and the first failure is told.
                 result = result.and(undone.map_err(|failure| failure.during(family)));
             }
         }
         result?;
-        recovered(field).await
+        await_recovery(env).await
     }
 }
 
@@ -229,24 +232,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_may_coincide_is_drawn_together() {
-        let mut chance = Chance::new(Some(9));
+    fn only_compatible_families_are_picked_together() {
+        let mut rng = Rng::new(Some(9));
         let mut seen = BTreeMap::new();
         // As it is prepared: without the mix itself.
         let families: Vec<_> =
-            Family::ALL.into_iter().filter(|it| One::new(*it).is_some()).collect();
+            Family::ALL.into_iter().filter(|it| FamilyInjector::new(*it).is_some()).collect();
         for _ in 0..3_000 {
-            let count = chance.below(4);
-            let drawn = draw(&mut chance, &families, count);
-            for (at, one) in drawn.iter().enumerate() {
-                let others = drawn.iter().skip(at + 1);
-                assert!(others.clone().all(|other| may_coincide(*one, *other)), "{drawn:?}");
-                assert!(others.clone().all(|other| place(*one) <= place(*other)), "{drawn:?}");
+            let count = rng.below(4);
+            let picked = pick_families(&mut rng, &families, count);
+            for (at, one) in picked.iter().enumerate() {
+                let others = picked.iter().skip(at + 1);
+                assert!(others.clone().all(|other| may_coincide(*one, *other)), "{picked:?}");
+                assert!(
+                    others.clone().all(|other| install_order(*one) <= install_order(*other)),
+                    "{picked:?}"
+                );
             }
-            let ends = drawn.iter().filter(|it| matches!(kind(**it), Kind::End | Kind::Sync));
-            assert!(ends.count() <= 1, "{drawn:?}");
-            *seen.entry(drawn.len()).or_insert(0) += 1;
-            for family in drawn {
+            let crashes = picked.iter().filter(|it| matches!(kind(**it), Kind::Crash | Kind::Sync));
+            assert!(crashes.count() <= 1, "{picked:?}");
+            *seen.entry(picked.len()).or_insert(0) += 1;
+            for family in picked {
                 *seen
                     .entry(100 + Family::ALL.iter().position(|it| *it == family).unwrap_or(0))
                     .or_insert(0) += 1;
@@ -259,22 +265,22 @@ mod tests {
     }
 
     #[test]
-    fn where_no_process_may_end_only_such_families_belong() {
-        let of = |mix| Family::ALL.into_iter().filter(move |it| belongs(*it, mix));
-        assert_eq!(of(Family::Mixed).count(), 15);
-        let alive: Vec<Family> = of(Family::MixedAlive).collect();
-        for ends in [Family::Kill, Family::PowerCut, Family::FullDisk, Family::SyncError] {
-            assert!(!alive.contains(&ends), "{ends}");
+    fn mixed_alive_excludes_families_that_end_processes() {
+        let families_in = |mix| Family::ALL.into_iter().filter(move |it| is_in_mix(*it, mix));
+        assert_eq!(families_in(Family::Mixed).count(), 15);
+        let alive: Vec<Family> = families_in(Family::MixedAlive).collect();
+        for family in [Family::Kill, Family::PowerCut, Family::FullDisk, Family::SyncError] {
+            assert!(!alive.contains(&family), "{family}");
         }
         assert!(!alive.contains(&Family::Membership), "nodes leave");
         assert_eq!(alive.len(), 10, "{alive:?}");
     }
 
     #[test]
-    fn who_starts_again_finds_a_network() {
-        assert!(end(Family::Halves) < end(Family::Kill));
-        assert!(end(Family::Pause) < end(Family::PowerCut));
-        assert!(end(Family::Kill) < end(Family::Clock));
+    fn network_is_healed_before_restarts() {
+        assert!(heal_order(Family::Halves) < heal_order(Family::Kill));
+        assert!(heal_order(Family::Pause) < heal_order(Family::PowerCut));
+        assert!(heal_order(Family::Kill) < heal_order(Family::Clock));
         assert!(!may_coincide(Family::Kill, Family::PowerCut));
         assert!(!may_coincide(Family::Halves, Family::SyncError));
         assert!(!may_coincide(Family::Pause, Family::Membership));

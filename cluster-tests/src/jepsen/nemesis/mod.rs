@@ -9,7 +9,6 @@ mod clock;
 mod disk;
 mod family;
 mod flapping;
-mod ground;
 mod kill;
 mod membership;
 mod mixed;
@@ -20,58 +19,59 @@ mod pause;
 mod power;
 mod recovery;
 mod sync;
-mod whom;
+mod target;
+mod volume;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use abilities::{Abilities, Ability, faketime};
-pub use clock::{set_wall_clock, steered_by};
+pub use clock::{faketime_vars, set_wall_clock};
 pub use family::Family;
-pub use modes::{Count, Fault, Installed, Mode, Modes};
+pub use modes::{Count, Fault, FaultStats, FaultStatus, Mode};
 
-use crate::harness::chance::Chance;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{Group, wait_for};
+use crate::harness::rng::Rng;
 
 /// How long the cluster may take to say who leads before a fault that needs a leader is left out.
-const LEADER_DEADLINE: Duration = Duration::from_secs(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a nemesis may touch.
 #[derive(Debug)]
-pub struct Field {
+pub struct FaultEnv {
     /// The nodes, and through them the network.
     pub group: Group,
     /// The places of the nodes that belong there when no fault is on.
     pub slots: Vec<usize>,
     /// All chance of the faults.
-    pub chance: Chance,
+    pub rng: Rng,
     /// What this machine can do.
     pub abilities: Abilities,
     /// What has happened so far.
-    pub modes: Modes,
+    pub modes: FaultStats,
     /// The modes of each family that have not had their turn.
-    turns: BTreeMap<Family, Vec<Mode>>,
+    unused_modes: BTreeMap<Family, Vec<Mode>>,
     /// Disks of their own, where a family has asked for them. They go after the nodes.
-    grounds: BTreeMap<usize, ground::Ground>,
+    volumes: BTreeMap<usize, volume::Volume>,
 }
 
-impl Field {
+impl FaultEnv {
     /// Makes one, with the books empty.
     #[must_use]
-    pub fn new(group: Group, slots: Vec<usize>, chance: Chance, abilities: Abilities) -> Self {
-        let (modes, turns, grounds) = Default::default();
-        Self { group, slots, chance, abilities, modes, turns, grounds }
+    pub fn new(group: Group, slots: Vec<usize>, rng: Rng, abilities: Abilities) -> Self {
+        let (modes, unused_modes, volumes) = Default::default();
+        Self { group, slots, rng, abilities, modes, unused_modes, volumes }
     }
 
     /// Draws one of `modes`: each once in an order that chance gives, then all again.
-    pub fn turn(&mut self, family: Family, modes: &[Mode]) -> Mode {
-        let left = self.turns.entry(family).or_default();
-        if left.is_empty() {
-            left.extend(modes);
+    pub fn next_mode(&mut self, family: Family, modes: &[Mode]) -> Mode {
+        let remaining = self.unused_modes.entry(family).or_default();
+        if remaining.is_empty() {
+            remaining.extend(modes);
         }
-        let at = self.chance.below(left.len());
-        if left.is_empty() { "none" } else { left.swap_remove(at) }
+        let at = self.rng.below(remaining.len());
+        if remaining.is_empty() { "none" } else { remaining.swap_remove(at) }
     }
 
     /// Returns the place of the node that leads, by the latest term of those that answer.
@@ -79,8 +79,8 @@ impl Field {
     /// # Errors
     /// When no node says so within ten seconds.
     pub async fn leader(&self) -> Outcome<usize> {
-        wait_for("a leader", LEADER_DEADLINE, || async {
-            let view = self.group.look().await;
+        wait_for("a leader", LEADER_TIMEOUT, || async {
+            let view = self.group.view().await;
             view.leader().map(|leader| leader.slot).ok_or_else(|| Failure::new("nobody leads"))
         })
         .await
@@ -93,58 +93,58 @@ impl Field {
     }
 
     /// Draws `count` different places, none of them in `except`.
-    pub fn draw(&mut self, count: usize, except: &[usize]) -> Vec<usize> {
-        let mut left: Vec<usize> =
+    pub fn pick_slots(&mut self, count: usize, except: &[usize]) -> Vec<usize> {
+        let mut remaining: Vec<usize> =
             self.slots.iter().copied().filter(|slot| !except.contains(slot)).collect();
-        let mut drawn = Vec::new();
-        while drawn.len() < count && !left.is_empty() {
-            drawn.push(left.swap_remove(self.chance.below(left.len())));
+        let mut picked = Vec::new();
+        while picked.len() < count && !remaining.is_empty() {
+            picked.push(remaining.swap_remove(self.rng.below(remaining.len())));
         }
-        drawn
+        picked
     }
 }
 
 /// What each family does. One value lives for a whole run.
-trait Harm {
+trait Injector {
     /// What must have been installed at least once in a run with this many nodes; the nemesis sees to it that it comes to each
     /// of them before it comes to any a third time.
     fn required(&self, nodes: usize) -> Vec<Mode>;
 
     /// Called once, before the first node is started.
-    async fn prepare(&mut self, _field: &mut Field) -> Outcome {
+    async fn prepare(&mut self, _env: &mut FaultEnv) -> Outcome {
         Ok(())
     }
 
     /// Begins a fault.
-    async fn install(&mut self, field: &mut Field) -> Fault;
+    async fn install(&mut self, env: &mut FaultEnv) -> Fault;
 
     /// Lets it last; a fault that goes on and off, or that moves, does so in here.
-    async fn hold(&mut self, _field: &mut Field, time: Duration) -> Outcome {
+    async fn hold(&mut self, _env: &mut FaultEnv, time: Duration) -> Outcome {
         tokio::time::sleep(time).await;
         Ok(())
     }
 
     /// Ends it, and sees that it is over. Called after each [`Harm::install`], whatever came of that.
-    async fn heal(&mut self, field: &mut Field) -> Outcome;
+    async fn heal(&mut self, env: &mut FaultEnv) -> Outcome;
 }
 
 /// The one that does it.
 #[derive(Debug)]
 pub struct Nemesis {
     family: Family,
-    harm: Doer,
+    injector: AnyInjector,
 }
 
 #[derive(Debug)]
-enum Doer {
+enum AnyInjector {
     None,
-    One(One),
+    Single(FamilyInjector),
     Mixed(Box<mixed::Mixed>),
 }
 
 /// What one family does.
 #[derive(Debug)]
-enum One {
+enum FamilyInjector {
     Partition(partition::Partition),
     Flapping(flapping::Flapping),
     Packets(packets::Packets),
@@ -153,7 +153,7 @@ enum One {
     Clock(clock::Clock),
     Power(power::Power),
     Disk(disk::Disk),
-    Sync(sync::Sync),
+    Sync(sync::SyncFaults),
     Membership(membership::Membership),
 }
 
@@ -161,21 +161,21 @@ enum One {
 macro_rules! each {
     ($one:expr, $inner:ident => $call:expr) => {
         match $one {
-            One::Partition($inner) => $call,
-            One::Flapping($inner) => $call,
-            One::Packets($inner) => $call,
-            One::Pause($inner) => $call,
-            One::Kill($inner) => $call,
-            One::Clock($inner) => $call,
-            One::Power($inner) => $call,
-            One::Disk($inner) => $call,
-            One::Sync($inner) => $call,
-            One::Membership($inner) => $call,
+            FamilyInjector::Partition($inner) => $call,
+            FamilyInjector::Flapping($inner) => $call,
+            FamilyInjector::Packets($inner) => $call,
+            FamilyInjector::Pause($inner) => $call,
+            FamilyInjector::Kill($inner) => $call,
+            FamilyInjector::Clock($inner) => $call,
+            FamilyInjector::Power($inner) => $call,
+            FamilyInjector::Disk($inner) => $call,
+            FamilyInjector::Sync($inner) => $call,
+            FamilyInjector::Membership($inner) => $call,
         }
     };
 }
 
-impl One {
+impl FamilyInjector {
     fn new(family: Family) -> Option<Self> {
         Some(match family {
             Family::IsolatedLeader
@@ -191,48 +191,48 @@ impl One {
             Family::Clock => Self::Clock(clock::Clock::default()),
             Family::PowerCut => Self::Power(power::Power::default()),
             Family::FullDisk => Self::Disk(disk::Disk::default()),
-            Family::SyncError => Self::Sync(sync::Sync::default()),
+            Family::SyncError => Self::Sync(sync::SyncFaults::default()),
             Family::Membership => Self::Membership(membership::Membership::default()),
             Family::None | Family::Mixed | Family::MixedAlive => return None,
         })
     }
 
     /// Ends the fault where others may still be on; whether the cluster is whole is not asked.
-    async fn undo(&mut self, field: &mut Field) -> Outcome {
+    async fn undo(&mut self, env: &mut FaultEnv) -> Outcome {
         match self {
-            Self::Partition(it) => it.heal(field).await,
-            Self::Flapping(it) => it.heal(field).await,
-            Self::Packets(it) => it.heal(field).await,
-            Self::Pause(it) => it.undo(field).await,
-            Self::Kill(it) => it.undo(field).await,
-            Self::Clock(it) => it.undo(field).await,
-            Self::Power(it) => it.undo(field).await,
-            Self::Disk(it) => it.undo(field).await,
-            Self::Sync(it) => it.undo(field).await,
-            Self::Membership(it) => it.undo(field).await,
+            Self::Partition(it) => it.heal(env).await,
+            Self::Flapping(it) => it.heal(env).await,
+            Self::Packets(it) => it.heal(env).await,
+            Self::Pause(it) => it.undo(env).await,
+            Self::Kill(it) => it.undo(env).await,
+            Self::Clock(it) => it.undo(env).await,
+            Self::Power(it) => it.undo(env).await,
+            Self::Disk(it) => it.undo(env).await,
+            Self::Sync(it) => it.undo(env).await,
+            Self::Membership(it) => it.undo(env).await,
         }
     }
 }
 
-impl Harm for One {
+impl Injector for FamilyInjector {
     fn required(&self, nodes: usize) -> Vec<Mode> {
         each!(self, it => it.required(nodes))
     }
 
-    async fn prepare(&mut self, field: &mut Field) -> Outcome {
-        each!(self, it => it.prepare(field).await)
+    async fn prepare(&mut self, env: &mut FaultEnv) -> Outcome {
+        each!(self, it => it.prepare(env).await)
     }
 
-    async fn install(&mut self, field: &mut Field) -> Fault {
-        each!(self, it => it.install(field).await)
+    async fn install(&mut self, env: &mut FaultEnv) -> Fault {
+        each!(self, it => it.install(env).await)
     }
 
-    async fn hold(&mut self, field: &mut Field, time: Duration) -> Outcome {
-        each!(self, it => it.hold(field, time).await)
+    async fn hold(&mut self, env: &mut FaultEnv, time: Duration) -> Outcome {
+        each!(self, it => it.hold(env, time).await)
     }
 
-    async fn heal(&mut self, field: &mut Field) -> Outcome {
-        each!(self, it => it.heal(field).await)
+    async fn heal(&mut self, env: &mut FaultEnv) -> Outcome {
+        each!(self, it => it.heal(env).await)
     }
 }
 
@@ -240,14 +240,14 @@ impl Nemesis {
     /// Makes the one for `family`.
     #[must_use]
     pub fn new(family: Family) -> Self {
-        let harm = match (family, One::new(family)) {
-            (_, Some(one)) => Doer::One(one),
+        let injector = match (family, FamilyInjector::new(family)) {
+            (_, Some(single)) => AnyInjector::Single(single),
             (Family::Mixed | Family::MixedAlive, None) => {
-                Doer::Mixed(Box::new(mixed::Mixed::new(family)))
+                AnyInjector::Mixed(Box::new(mixed::Mixed::new(family)))
             }
-            (_, None) => Doer::None,
+            (_, None) => AnyInjector::None,
         };
-        Self { family, harm }
+        Self { family, injector }
     }
 
     /// Returns its family.
@@ -259,10 +259,10 @@ impl Nemesis {
     /// Returns what a run with this many nodes must have seen installed; [`Modes::missing`] compares.
     #[must_use]
     pub fn required(&self, nodes: usize) -> Vec<Mode> {
-        match &self.harm {
-            Doer::None => Vec::new(),
-            Doer::One(one) => one.required(nodes),
-            Doer::Mixed(mixed) => mixed.required(nodes),
+        match &self.injector {
+            AnyInjector::None => Vec::new(),
+            AnyInjector::Single(single) => single.required(nodes),
+            AnyInjector::Mixed(mixed) => mixed.required(nodes),
         }
     }
 
@@ -270,22 +270,22 @@ impl Nemesis {
     ///
     /// # Errors
     /// When the system refuses what the abilities have promised.
-    pub async fn prepare(&mut self, field: &mut Field) -> Outcome {
-        match &mut self.harm {
-            Doer::None => Ok(()),
-            Doer::One(one) => one.prepare(field).await,
-            Doer::Mixed(mixed) => mixed.prepare(field).await,
+    pub async fn prepare(&mut self, env: &mut FaultEnv) -> Outcome {
+        match &mut self.injector {
+            AnyInjector::None => Ok(()),
+            AnyInjector::Single(single) => single.prepare(env).await,
+            AnyInjector::Mixed(mixed) => mixed.prepare(env).await,
         }
     }
 
     /// Begins a fault, and writes what came of it into the field's books.
-    pub async fn install(&mut self, field: &mut Field) -> Fault {
-        let fault = match &mut self.harm {
-            Doer::None => Fault::skipped(Family::None, "none", "no faults are wanted"),
-            Doer::One(one) => one.install(field).await,
-            Doer::Mixed(mixed) => mixed.install(field).await,
+    pub async fn install(&mut self, env: &mut FaultEnv) -> Fault {
+        let fault = match &mut self.injector {
+            AnyInjector::None => Fault::skipped(Family::None, "none", "no faults are wanted"),
+            AnyInjector::Single(single) => single.install(env).await,
+            AnyInjector::Mixed(mixed) => mixed.install(env).await,
         };
-        field.modes.record(&fault);
+        env.modes.record(&fault);
         fault
     }
 
@@ -293,14 +293,14 @@ impl Nemesis {
     ///
     /// # Errors
     /// When the system refuses.
-    pub async fn hold(&mut self, field: &mut Field, time: Duration) -> Outcome {
-        match &mut self.harm {
-            Doer::None => {
+    pub async fn hold(&mut self, env: &mut FaultEnv, time: Duration) -> Outcome {
+        match &mut self.injector {
+            AnyInjector::None => {
                 tokio::time::sleep(time).await;
                 Ok(())
             }
-            Doer::One(one) => one.hold(field, time).await,
-            Doer::Mixed(mixed) => mixed.hold(field, time).await,
+            AnyInjector::Single(single) => single.hold(env, time).await,
+            AnyInjector::Mixed(mixed) => mixed.hold(env, time).await,
         }
     }
 
@@ -308,11 +308,11 @@ impl Nemesis {
     ///
     /// # Errors
     /// When the fault is not seen to be over: the run has failed, not the cluster.
-    pub async fn heal(&mut self, field: &mut Field) -> Outcome {
-        match &mut self.harm {
-            Doer::None => Ok(()),
-            Doer::One(one) => one.heal(field).await,
-            Doer::Mixed(mixed) => mixed.heal(field).await,
+    pub async fn heal(&mut self, env: &mut FaultEnv) -> Outcome {
+        match &mut self.injector {
+            AnyInjector::None => Ok(()),
+            AnyInjector::Single(single) => single.heal(env).await,
+            AnyInjector::Mixed(mixed) => mixed.heal(env).await,
         }
     }
 }

@@ -13,7 +13,7 @@ pub type Mode = &'static str;
 
 /// What came of a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Installed {
+pub enum FaultStatus {
     /// It was seen to be there; what it is in words.
     Installed(String),
     /// It was not tried, for this reason.
@@ -30,39 +30,41 @@ pub struct Fault {
     /// Its kind within the family.
     pub mode: Mode,
     /// What came of it.
-    pub installed: Installed,
+    pub status: FaultStatus,
 }
 
 impl Fault {
     /// One that is there.
-    pub fn installed(family: Family, mode: Mode, what: impl Into<String>) -> Self {
-        Self { family, mode, installed: Installed::Installed(what.into()) }
+    pub fn installed(family: Family, mode: Mode, detail: impl Into<String>) -> Self {
+        Self { family, mode, status: FaultStatus::Installed(detail.into()) }
     }
 
     /// One that was not tried.
-    pub fn skipped(family: Family, mode: Mode, why: impl Into<String>) -> Self {
-        Self { family, mode, installed: Installed::Skipped(why.into()) }
+    pub fn skipped(family: Family, mode: Mode, reason: impl Into<String>) -> Self {
+        Self { family, mode, status: FaultStatus::Skipped(reason.into()) }
     }
 
     /// One that may be there.
-    pub fn indeterminate(family: Family, mode: Mode, why: impl Into<String>) -> Self {
-        Self { family, mode, installed: Installed::Indeterminate(why.into()) }
+    pub fn indeterminate(family: Family, mode: Mode, reason: impl Into<String>) -> Self {
+        Self { family, mode, status: FaultStatus::Indeterminate(reason.into()) }
     }
 
     /// Tells whether it is surely there.
     #[must_use]
     pub const fn is_installed(&self) -> bool {
-        matches!(self.installed, Installed::Installed(_))
+        matches!(self.status, FaultStatus::Installed(_))
     }
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { family, mode, installed } = self;
-        match installed {
-            Installed::Installed(what) => write!(f, "{family}, {mode}: {what}"),
-            Installed::Skipped(why) => write!(f, "{family}, {mode}: skipped: {why}"),
-            Installed::Indeterminate(why) => write!(f, "{family}, {mode}: indeterminate: {why}"),
+        let Self { family, mode, status } = self;
+        match status {
+            FaultStatus::Installed(detail) => write!(f, "{family}, {mode}: {detail}"),
+            FaultStatus::Skipped(reason) => write!(f, "{family}, {mode}: skipped: {reason}"),
+            FaultStatus::Indeterminate(reason) => {
+                write!(f, "{family}, {mode}: indeterminate: {reason}")
+            }
         }
     }
 }
@@ -80,26 +82,26 @@ pub struct Count {
 
 /// The books of a run.
 #[derive(Debug, Clone, Default)]
-pub struct Modes {
+pub struct FaultStats {
     counts: BTreeMap<(Family, Mode), Count>,
     /// Why the last one of a mode was not surely there.
     reasons: BTreeMap<(Family, Mode), String>,
 }
 
-impl Modes {
+impl FaultStats {
     /// Counts one fault.
     pub fn record(&mut self, fault: &Fault) {
-        let place = (fault.family, fault.mode);
-        let count = self.counts.entry(place).or_default();
-        match &fault.installed {
-            Installed::Installed(_) => count.installed += 1,
-            Installed::Skipped(why) => {
+        let key = (fault.family, fault.mode);
+        let count = self.counts.entry(key).or_default();
+        match &fault.status {
+            FaultStatus::Installed(_) => count.installed += 1,
+            FaultStatus::Skipped(reason) => {
                 count.skipped += 1;
-                self.reasons.insert(place, format!("skipped: {why}"));
+                self.reasons.insert(key, format!("skipped: {reason}"));
             }
-            Installed::Indeterminate(why) => {
+            FaultStatus::Indeterminate(reason) => {
                 count.indeterminate += 1;
-                self.reasons.insert(place, format!("indeterminate: {why}"));
+                self.reasons.insert(key, format!("indeterminate: {reason}"));
             }
         }
     }
@@ -112,15 +114,15 @@ impl Modes {
     /// Returns how often `mode` of any family was installed.
     #[must_use]
     pub fn installed(&self, mode: Mode) -> usize {
-        let of = self.counts().filter(|(_, other, _)| *other == mode);
-        of.map(|(_, _, count)| count.installed).sum()
+        let matching = self.counts().filter(|(_, other, _)| *other == mode);
+        matching.map(|(_, _, count)| count.installed).sum()
     }
 
     /// Returns what of `required` was never installed, each with the reason that is known. A run that lacks one is rejected.
     #[must_use]
     pub fn missing(&self, required: &[Mode]) -> Vec<String> {
-        let lacks = required.iter().filter(|mode| self.installed(mode) == 0);
-        lacks
+        let missing = required.iter().filter(|mode| self.installed(mode) == 0);
+        missing
             .map(|mode| {
                 let reason = self.reasons.iter().find(|((_, other), _)| other == mode);
                 let reason = reason.map_or("never tried", |(_, text)| text.as_str());
@@ -130,10 +132,10 @@ impl Modes {
     }
 }
 
-impl fmt::Display for Modes {
+impl fmt::Display for FaultStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, (family, mode, count)) in self.counts().enumerate() {
-            let comma = if at == 0 { "" } else { "; " };
+        for (index, (family, mode, count)) in self.counts().enumerate() {
+            let comma = if index == 0 { "" } else { "; " };
             write!(f, "{comma}{family}, {mode}: {} installed", count.installed)?;
             if count.skipped > 0 {
                 write!(f, ", {} skipped", count.skipped)?;
@@ -151,8 +153,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_there_counts() {
-        let mut modes = Modes::default();
+    fn only_installed_faults_count() {
+        let mut modes = FaultStats::default();
         modes.record(&Fault::installed(Family::Halves, "one", "n1 | n2 n3"));
         modes.record(&Fault::skipped(Family::Halves, "two", "nobody leads"));
         modes.record(&Fault::indeterminate(Family::Halves, "three", "no packet was dropped"));

@@ -7,25 +7,25 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::recovery::{names, recovered, state};
-use super::whom::Whom;
-use super::{Family, Fault, Field, Harm, Mode};
-use crate::harness::chance::Chance;
+use super::recovery::{await_recovery, names, node_state};
+use super::target::Target;
+use super::{Family, Fault, FaultEnv, Injector, Mode};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{Signal, wait_for};
+use crate::harness::rng::Rng;
 
-const MODES: [(Mode, Whom); 5] = [
-    ("leader paused", Whom::Leader),
-    ("follower paused", Whom::Follower),
-    ("minority paused", Whom::Minority),
-    ("majority paused", Whom::Majority),
-    ("all paused", Whom::All),
+const MODES: [(Mode, Target); 5] = [
+    ("leader paused", Target::Leader),
+    ("follower paused", Target::Follower),
+    ("minority paused", Target::Minority),
+    ("majority paused", Target::Majority),
+    ("all paused", Target::All),
 ];
 /// How long a signal may take to be seen.
-const SEEN: Duration = Duration::from_secs(2);
+const SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lengths in milliseconds, beside the election timeout (200 to 400 ms) and the session timeout (2 s): below both, around the
 /// first, between them, above both.
-const LENGTHS: [(u64, u64); 4] = [(20, 180), (200, 900), (1_000, 1_900), (2_500, 9_000)];
+const PAUSE_RANGES_MS: [(u64, u64); 4] = [(20, 180), (200, 900), (1_000, 1_900), (2_500, 9_000)];
 
 /// See the head of this file.
 #[derive(Debug, Default)]
@@ -34,14 +34,14 @@ pub(super) struct Pause {
 }
 
 /// Draws how long a pause lasts, and how long the time until the next one.
-fn lengths(chance: &mut Chance) -> (Duration, Duration) {
-    let (least, most) = chance.pick(&LENGTHS).unwrap_or((20, 180));
-    let length = chance.between(Duration::from_millis(least), Duration::from_millis(most));
-    (length, chance.between(Duration::from_millis(10), Duration::from_millis(1_500)))
+fn random_timing(rng: &mut Rng) -> (Duration, Duration) {
+    let (min, max) = rng.pick(&PAUSE_RANGES_MS).unwrap_or((20, 180));
+    let length = rng.between(Duration::from_millis(min), Duration::from_millis(max));
+    (length, rng.between(Duration::from_millis(10), Duration::from_millis(1_500)))
 }
 
 /// Tells by the state of a process whether it stands still; one that has ended, and that its parent has not reaped yet, never will.
-fn stands_still(state: Option<char>) -> Outcome<bool> {
+fn is_stopped(state: Option<char>) -> Outcome<bool> {
     match state {
         Some('T') => Ok(true),
         Some('Z') => Ok(false),
@@ -52,84 +52,87 @@ fn stands_still(state: Option<char>) -> Outcome<bool> {
 impl Pause {
     /// Stops the chosen ones, sees that each stands still, and returns who does. Another fault, a full disk say, may end one at that moment;
     /// whether one did is asked when all is healed.
-    async fn stop(&mut self, field: &mut Field, slots: &[usize]) -> Outcome<Vec<usize>> {
+    async fn stop(&mut self, env: &mut FaultEnv, slots: &[usize]) -> Outcome<Vec<usize>> {
         for slot in slots {
             self.stopped.push(*slot);
-            field.group.signal(*slot, Signal::Stop)?;
+            env.group.signal(*slot, Signal::Stop)?;
         }
-        let mut still = Vec::new();
+        let mut paused = Vec::new();
         for slot in slots {
-            let stands = wait_for("the process to stop", SEEN, || {
-                let stands = stands_still(state(field, *slot));
-                async move { stands }
+            let stopped = wait_for("the process to stop", SIGNAL_TIMEOUT, || {
+                let stopped = is_stopped(node_state(env, *slot));
+                async move { stopped }
             });
-            if stands.await.map_err(|failure| failure.during(format!("n{slot}")))? {
-                still.push(*slot);
+            if stopped.await.map_err(|failure| failure.during(format!("n{slot}")))? {
+                paused.push(*slot);
             }
         }
-        Ok(still)
+        Ok(paused)
     }
 
     /// Continues every node that was stopped and still lives.
-    pub(super) async fn undo(&mut self, field: &mut Field) -> Outcome {
+    pub(super) async fn undo(&mut self, env: &mut FaultEnv) -> Outcome {
         let mut result = Ok(());
         for slot in std::mem::take(&mut self.stopped) {
             // One that another fault has ended meanwhile is not continued.
-            if field.group.pid(slot).is_none() {
+            if env.group.pid(slot).is_none() {
                 continue;
             }
-            result = field.group.signal(slot, Signal::Cont).and(result);
-            let seen = wait_for("the process to go on", SEEN, || {
-                let state = state(field, slot);
+            result = env.group.signal(slot, Signal::Cont).and(result);
+            let resumed = wait_for("the process to go on", SIGNAL_TIMEOUT, || {
+                let state = node_state(env, slot);
                 async move { if state == Some('T') { Err(Failure::new("stopped")) } else { Ok(()) } }
             });
-            result = seen.await.map_err(|failure| failure.during(format!("n{slot}"))).and(result);
+            result =
+                resumed.await.map_err(|failure| failure.during(format!("n{slot}"))).and(result);
         }
         result
     }
 }
 
-impl Harm for Pause {
+impl Injector for Pause {
     fn required(&self, _nodes: usize) -> Vec<Mode> {
         MODES.iter().map(|(mode, _)| *mode).collect()
     }
 
-    async fn install(&mut self, field: &mut Field) -> Fault {
-        let mode = field.turn(Family::Pause, &MODES.map(|(mode, _)| mode));
-        let whom =
-            MODES.iter().find(|(other, _)| *other == mode).map_or(Whom::All, |(_, whom)| *whom);
-        let slots = match whom.choose(field).await {
+    async fn install(&mut self, env: &mut FaultEnv) -> Fault {
+        let mode = env.next_mode(Family::Pause, &MODES.map(|(mode, _)| mode));
+        let target = MODES
+            .iter()
+            .find(|(other, _)| *other == mode)
+            .map_or(Target::All, |(_, target)| *target);
+        let slots = match target.choose(env).await {
             Ok(slots) => slots,
             Err(failure) => return Fault::skipped(Family::Pause, mode, failure.to_string()),
         };
-        match self.stop(field, &slots).await {
-            Ok(still) if still.is_empty() => {
+        match self.stop(env, &slots).await {
+            Ok(paused) if paused.is_empty() => {
                 Fault::skipped(Family::Pause, mode, format!("{} ended before", names(&slots)))
             }
-            Ok(still) => Fault::installed(Family::Pause, mode, names(&still)),
+            Ok(paused) => Fault::installed(Family::Pause, mode, names(&paused)),
             Err(failure) => Fault::indeterminate(Family::Pause, mode, failure.to_string()),
         }
     }
 
-    async fn hold(&mut self, field: &mut Field, time: Duration) -> Outcome {
+    async fn hold(&mut self, env: &mut FaultEnv, time: Duration) -> Outcome {
         let until = Instant::now() + time;
         let slots = self.stopped.clone();
         loop {
-            let (length, calm) = lengths(&mut field.chance);
+            let (length, gap) = random_timing(&mut env.rng);
             sleep(length.min(until.saturating_duration_since(Instant::now()))).await;
-            self.undo(field).await?;
-            sleep(calm.min(until.saturating_duration_since(Instant::now()))).await;
+            self.undo(env).await?;
+            sleep(gap.min(until.saturating_duration_since(Instant::now()))).await;
             if Instant::now() >= until {
                 return Ok(());
             }
-            let live = super::recovery::running(field, &slots);
-            self.stop(field, &live).await?;
+            let live = super::recovery::running(env, &slots);
+            self.stop(env, &live).await?;
         }
     }
 
-    async fn heal(&mut self, field: &mut Field) -> Outcome {
-        self.undo(field).await?;
-        recovered(field).await
+    async fn heal(&mut self, env: &mut FaultEnv) -> Outcome {
+        self.undo(env).await?;
+        await_recovery(env).await
     }
 }
 
@@ -137,10 +140,10 @@ impl Harm for Pause {
 mod tests {
     use super::*;
     use crate::harness::process::Process;
-    use crate::jepsen::nemesis::recovery::state_of;
+    use crate::jepsen::nemesis::recovery::process_state;
 
     #[tokio::test]
-    async fn a_process_that_ends_by_itself_is_not_waited_for_to_stand_still() {
+    async fn waiting_for_a_stop_ends_if_the_process_exits() {
         let folder = tempfile::tempdir().expect("a folder");
         let start = |name: &str, program: &str, arguments: &[&str]| {
             let mut command = std::process::Command::new(program);
@@ -148,22 +151,22 @@ mod tests {
             Process::start(name, command, folder.path()).expect("it starts")
         };
         let ended = start("ended", "true", &[]);
-        let mut lives = start("lives", "sleep", &["60"]);
-        lives.signal(Signal::Stop).expect("it is there");
-        for (process, stands) in [(&ended, false), (&lives, true)] {
-            let seen = wait_for("it to stop or to end", SEEN, || async {
-                stands_still(state_of(process.pid()))
+        let mut alive = start("lives", "sleep", &["60"]);
+        alive.signal(Signal::Stop).expect("it is there");
+        for (process, stopped) in [(&ended, false), (&alive, true)] {
+            let seen = wait_for("it to stop or to end", SIGNAL_TIMEOUT, || async {
+                is_stopped(process_state(process.pid()))
             });
-            assert_eq!(seen.await.expect("either comes"), stands, "{}", process.pid());
+            assert_eq!(seen.await.expect("either comes"), stopped, "{}", process.pid());
         }
     }
 
     #[test]
     fn pauses_are_below_and_above_each_timeout() {
-        let mut chance = Chance::new(Some(3));
-        let drawn: Vec<u128> = (0..200).map(|_| lengths(&mut chance).0.as_millis()).collect();
-        for (least, most) in [(20, 199), (200, 400), (401, 1_999), (2_001, 4_000), (4_001, 9_000)] {
-            assert!(drawn.iter().any(|length| (least..=most).contains(length)), "{least}..{most}");
+        let mut rng = Rng::new(Some(3));
+        let pauses: Vec<u128> = (0..200).map(|_| random_timing(&mut rng).0.as_millis()).collect();
+        for (min, max) in [(20, 199), (200, 400), (401, 1_999), (2_001, 4_000), (4_001, 9_000)] {
+            assert!(pauses.iter().any(|length| (min..=max).contains(length)), "{min}..{max}");
         }
     }
 }

@@ -5,79 +5,81 @@
 
 use std::time::Duration;
 
-use super::recovery::{names, recovered, start_somehow};
-use super::whom::Whom;
-use super::{Family, Fault, Field, Harm, Mode, ground};
+use super::recovery::{await_recovery, names, start_staggered};
+use super::target::Target;
+use super::{Family, Fault, FaultEnv, Injector, Mode, volume};
 use crate::harness::disks;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::wait_for;
 
-const MODES: [(Mode, Whom); 4] = [
-    ("leader without power", Whom::Leader),
-    ("follower without power", Whom::Follower),
-    ("minority without power", Whom::Minority),
-    ("all without power", Whom::All),
+const MODES: [(Mode, Target); 4] = [
+    ("leader without power", Target::Leader),
+    ("follower without power", Target::Follower),
+    ("minority without power", Target::Minority),
+    ("all without power", Target::All),
 ];
 /// How long a file system may be in use by what was just killed.
-const FREE: Duration = Duration::from_secs(10);
+const REMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// See the head of this file.
 #[derive(Debug, Default)]
 pub(super) struct Power {
-    dark: Vec<usize>,
+    powered_off: Vec<usize>,
 }
 
 impl Power {
     /// Mounts the disks and starts the nodes.
-    pub(super) async fn undo(&mut self, field: &mut Field) -> Outcome {
-        let dark = std::mem::take(&mut self.dark);
-        for slot in &dark {
-            let image = field.grounds.get(slot).and_then(ground::Ground::image);
+    pub(super) async fn undo(&mut self, env: &mut FaultEnv) -> Outcome {
+        let slots = std::mem::take(&mut self.powered_off);
+        for slot in &slots {
+            let image = env.volumes.get(slot).and_then(volume::Volume::image);
             let image = image.ok_or_else(|| Failure::new(format!("n{slot} has no image")))?;
-            wait_for("the file system to come back", FREE, || {
-                let mounted = image.mount_again();
+            wait_for("the file system to come back", REMOUNT_TIMEOUT, || {
+                let mounted = image.remount();
                 async move { mounted }
             })
             .await?;
         }
         let gone: Vec<usize> =
-            dark.into_iter().filter(|slot| field.group.pid(*slot).is_none()).collect();
-        start_somehow(field, &gone).await
+            slots.into_iter().filter(|slot| env.group.pid(*slot).is_none()).collect();
+        start_staggered(env, &gone).await
     }
 }
 
-impl Harm for Power {
+impl Injector for Power {
     fn required(&self, _nodes: usize) -> Vec<Mode> {
         MODES.iter().map(|(mode, _)| *mode).collect()
     }
 
-    async fn prepare(&mut self, field: &mut Field) -> Outcome {
-        ground::prepare(field).await
+    async fn prepare(&mut self, env: &mut FaultEnv) -> Outcome {
+        volume::prepare(env).await
     }
 
-    async fn install(&mut self, field: &mut Field) -> Fault {
-        let mode = field.turn(Family::PowerCut, &MODES.map(|(mode, _)| mode));
-        let whom =
-            MODES.iter().find(|(other, _)| *other == mode).map_or(Whom::Leader, |(_, whom)| *whom);
-        let slots = match whom.choose(field).await {
+    async fn install(&mut self, env: &mut FaultEnv) -> Fault {
+        let mode = env.next_mode(Family::PowerCut, &MODES.map(|(mode, _)| mode));
+        let target = MODES
+            .iter()
+            .find(|(other, _)| *other == mode)
+            .map_or(Target::Leader, |(_, target)| *target);
+        let slots = match target.choose(env).await {
             Ok(slots) => slots,
             Err(failure) => return Fault::skipped(Family::PowerCut, mode, failure.to_string()),
         };
         let images: Vec<_> = slots
             .iter()
-            .filter_map(|slot| field.grounds.get(slot).and_then(ground::Ground::image))
+            .filter_map(|slot| env.volumes.get(slot).and_then(volume::Volume::image))
             .collect();
         if images.len() < slots.len() {
             return Fault::skipped(Family::PowerCut, mode, "a node has no image to be cut off");
         }
-        let cut = disks::cut(&images);
+        let cut = disks::cut_power(&images);
         // A disk that is cut off takes nothing any more.
-        let takes =
+        let writable =
             images.iter().find(|it| std::fs::write(it.folder().join("alive"), b"1").is_ok());
-        let takes = takes.map(|image| image.folder().display().to_string());
-        self.dark.clone_from(&slots);
-        let killed = field.group.kill_all(&slots).await;
-        match (cut.and(killed), takes) {
+        let writable = writable.map(|image| image.folder().display().to_string());
+        self.powered_off.clone_from(&slots);
+        let killed = env.group.kill_all(&slots).await;
+        match (cut.and(killed), writable) {
             (Ok(()), None) => Fault::installed(Family::PowerCut, mode, names(&slots)),
             (Ok(()), Some(folder)) => {
                 Fault::indeterminate(Family::PowerCut, mode, format!("{folder} still takes writes"))
@@ -86,8 +88,8 @@ impl Harm for Power {
         }
     }
 
-    async fn heal(&mut self, field: &mut Field) -> Outcome {
-        self.undo(field).await?;
-        recovered(field).await
+    async fn heal(&mut self, env: &mut FaultEnv) -> Outcome {
+        self.undo(env).await?;
+        await_recovery(env).await
     }
 }

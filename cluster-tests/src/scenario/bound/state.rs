@@ -9,7 +9,7 @@ use crate::harness::reply::Reply;
 
 /// What there is to bind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Hold {
+pub struct BoundData {
     /// How many fields of one hash.
     pub fields: usize,
     /// How many keys.
@@ -18,28 +18,29 @@ pub struct Hold {
 
 /// What a reader saw.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sight {
+pub enum Visibility {
     /// All that the victim holds, and what stays.
     Full,
     /// Only what stays.
     Gone,
 }
 
-type Line = Vec<Vec<u8>>;
+type CommandLine = Vec<Vec<u8>>;
 
-fn line(text: &str) -> Line {
+fn line(text: &str) -> CommandLine {
     text.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()
 }
 
-impl Hold {
+impl BoundData {
     /// The writes of the victim, which must be bound: fields, keys, a hash and a counter of its own, shares of others'
     /// counters, and a member.
     #[must_use]
-    pub fn bound(self) -> Vec<Line> {
+    pub fn bound_writes(self) -> Vec<CommandLine> {
         let mut lines = Vec::new();
         let fields: Vec<usize> = (0..self.fields).collect();
-        for some in fields.chunks(100) {
-            let pairs = some.iter().map(|n| format!(" field:{n} value-of-{n}")).collect::<String>();
+        for chunk in fields.chunks(100) {
+            let pairs =
+                chunk.iter().map(|n| format!(" field:{n} value-of-{n}")).collect::<String>();
             lines.push(line(&format!("HSET fields{pairs}")));
         }
         lines.extend((0..self.keys).map(|n| line(&format!("SET key:{n} value-of-{n}"))));
@@ -58,7 +59,7 @@ impl Hold {
 
     /// The writes of another client, which stay.
     #[must_use]
-    pub fn stays() -> Vec<Line> {
+    pub fn unbound_writes() -> Vec<CommandLine> {
         let lines = [
             "HSET fields stays 1",
             "INCRBY total 7",
@@ -70,7 +71,7 @@ impl Hold {
 
     /// The question: one transaction over everything.
     #[must_use]
-    pub fn question(self) -> Vec<u8> {
+    pub fn query(self) -> Vec<u8> {
         let keys = (0..self.keys).map(|n| format!(" key:{n}")).collect::<String>();
         let exists = format!("EXISTS{keys}");
         let lines = [
@@ -94,20 +95,20 @@ impl Hold {
     }
 
     /// How many replies the question has, the last of which is the answer.
-    pub const REPLIES: usize = 11;
+    pub const QUERY_REPLIES: usize = 11;
 
     /// Tells what the answer to the question says.
     ///
     /// # Errors
     /// When it shows neither all nor nothing of what the victim holds.
-    pub fn sight(self, answer: &Reply) -> Outcome<Sight> {
-        let elements = answer.elements().unwrap_or_default();
-        if elements == self.full() {
-            Ok(Sight::Full)
-        } else if elements == Self::gone() {
-            Ok(Sight::Gone)
+    pub fn classify(self, reply: &Reply) -> Outcome<Visibility> {
+        let elements = reply.elements().unwrap_or_default();
+        if elements == self.reply_if_full() {
+            Ok(Visibility::Full)
+        } else if elements == Self::reply_if_gone() {
+            Ok(Visibility::Gone)
         } else {
-            Err(Failure::new(format!("neither all nor nothing of what was bound: {answer}")))
+            Err(Failure::new(format!("neither all nor nothing of what was bound: {reply}")))
         }
     }
 
@@ -115,19 +116,19 @@ impl Hold {
     ///
     /// # Errors
     /// As [`Hold::sight`].
-    pub fn sight_of_fields(self, count: i64) -> Outcome<Sight> {
-        if count == number(self.fields + 1) {
-            Ok(Sight::Full)
+    pub fn classify_hlen(self, count: i64) -> Outcome<Visibility> {
+        if count == to_i64(self.fields + 1) {
+            Ok(Visibility::Full)
         } else if count == 1 {
-            Ok(Sight::Gone)
+            Ok(Visibility::Gone)
         } else {
             let text = format!("{count} fields are neither 1 nor {}", self.fields + 1);
             Err(Failure::new(text))
         }
     }
 
-    fn full(self) -> Vec<Reply> {
-        let integer = |count: usize| Reply::Integer(number(count));
+    fn reply_if_full(self) -> Vec<Reply> {
+        let integer = |count: usize| Reply::Integer(to_i64(count));
         let bulk = |text: &str| Reply::Bulk(text.as_bytes().to_vec());
         vec![
             integer(self.fields + 1),
@@ -142,7 +143,7 @@ impl Hold {
         ]
     }
 
-    fn gone() -> Vec<Reply> {
+    fn reply_if_gone() -> Vec<Reply> {
         let bulk = |text: &str| Reply::Bulk(text.as_bytes().to_vec());
         vec![
             Reply::Integer(1),
@@ -158,7 +159,7 @@ impl Hold {
     }
 }
 
-fn number(count: usize) -> i64 {
+fn to_i64(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
@@ -166,25 +167,25 @@ fn number(count: usize) -> i64 {
 mod tests {
     use super::*;
 
-    const HOLD: Hold = Hold { fields: 250, keys: 10 };
+    const DATA: BoundData = BoundData { fields: 250, keys: 10 };
 
     #[test]
-    fn only_all_and_nothing_are_sights() {
-        let mut seen = HOLD.full();
-        assert_eq!(HOLD.sight(&Reply::Array(seen.clone())), Ok(Sight::Full));
-        assert_eq!(HOLD.sight(&Reply::Array(Hold::gone())), Ok(Sight::Gone));
+    fn partial_state_is_an_error() {
+        let mut seen = DATA.reply_if_full();
+        assert_eq!(DATA.classify(&Reply::Array(seen.clone())), Ok(Visibility::Full));
+        assert_eq!(DATA.classify(&Reply::Array(BoundData::reply_if_gone())), Ok(Visibility::Gone));
         seen[0] = Reply::Integer(250);
-        let failure = HOLD.sight(&Reply::Array(seen)).unwrap_err().to_string();
+        let failure = DATA.classify(&Reply::Array(seen)).unwrap_err().to_string();
         assert!(failure.starts_with("neither all nor nothing"), "{failure}");
-        assert!(HOLD.sight(&Reply::NilArray).is_err());
-        assert_eq!(HOLD.sight_of_fields(251), Ok(Sight::Full));
-        assert_eq!(HOLD.sight_of_fields(1), Ok(Sight::Gone));
-        assert!(HOLD.sight_of_fields(0).is_err() && HOLD.sight_of_fields(250).is_err());
+        assert!(DATA.classify(&Reply::NilArray).is_err());
+        assert_eq!(DATA.classify_hlen(251), Ok(Visibility::Full));
+        assert_eq!(DATA.classify_hlen(1), Ok(Visibility::Gone));
+        assert!(DATA.classify_hlen(0).is_err() && DATA.classify_hlen(250).is_err());
     }
 
     #[test]
-    fn the_writes_bind_what_the_question_asks_for() {
-        let lines = HOLD.bound();
+    fn writes_and_query_have_the_expected_sizes() {
+        let lines = DATA.bound_writes();
         let sets = lines.iter().filter(|line| line[0] == b"SET").count();
         let fields: usize = lines
             .iter()
@@ -192,7 +193,7 @@ mod tests {
             .map(|line| (line.len() - 2) / 2)
             .sum();
         assert_eq!((sets, fields), (10, 250));
-        let question = String::from_utf8(HOLD.question()).unwrap();
-        assert_eq!(question.matches("\r\n*").count() + 1, Hold::REPLIES);
+        let query = String::from_utf8(DATA.query()).unwrap();
+        assert_eq!(query.matches("\r\n*").count() + 1, BoundData::QUERY_REPLIES);
     }
 }

@@ -10,27 +10,27 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::state::{Hold, Sight};
+use super::state::{BoundData, Visibility};
 use crate::harness::client::{Arrival, Client};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
 
 /// Between two questions, so that readers leave the processor to the nodes.
-const PAUSE: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long one answer may take; longer ones count as none.
-const ANSWER: Duration = Duration::from_secs(15);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a reader saw last.
 #[derive(Debug, Clone, Copy)]
-struct Seen {
-    sight: Sight,
+struct Observation {
+    state: Visibility,
     /// When the first of the answers came that all show this.
     since: Instant,
     /// When the question of the last one was asked.
-    asked: Instant,
+    sent_at: Instant,
 }
 
-type Last = Option<Seen>;
+type LastObservation = Option<Observation>;
 
 /// Readers under way.
 #[derive(Debug)]
@@ -38,8 +38,8 @@ pub(super) struct Watchers(Vec<Watcher>);
 
 #[derive(Debug)]
 struct Watcher {
-    place: String,
-    seen: watch::Receiver<Last>,
+    label: String,
+    latest: watch::Receiver<LastObservation>,
     task: JoinHandle<Outcome>,
 }
 
@@ -52,14 +52,15 @@ impl Drop for Watchers {
 impl Watchers {
     /// Starts two readers at each address: one asks for everything in one transaction, one for the fields alone.
     #[must_use]
-    pub(super) fn start(addresses: &[SocketAddr], hold: Hold) -> Self {
+    pub(super) fn start(addresses: &[SocketAddr], data: BoundData) -> Self {
         let mut watchers = Vec::new();
         for address in addresses {
-            for whole in [true, false] {
-                let (seen_tx, seen) = watch::channel(None);
-                let task = tokio::spawn(look(*address, hold, whole, seen_tx));
-                let place = format!("{} at {address}", if whole { "transaction" } else { "HLEN" });
-                watchers.push(Watcher { place, seen, task });
+            for full_query in [true, false] {
+                let (latest_tx, latest) = watch::channel(None);
+                let task = tokio::spawn(poll_state(*address, data, full_query, latest_tx));
+                let label =
+                    format!("{} at {address}", if full_query { "transaction" } else { "HLEN" });
+                watchers.push(Watcher { label, latest, task });
             }
         }
         Self(watchers)
@@ -69,17 +70,22 @@ impl Watchers {
     ///
     /// # Errors
     /// When one does not within `patience`, or one saw half.
-    pub(super) async fn all_see(&mut self, sight: Sight, patience: Duration) -> Outcome<Instant> {
+    pub(super) async fn await_state(
+        &mut self,
+        state: Visibility,
+        max_wait: Duration,
+    ) -> Outcome<Instant> {
         let mut last = None;
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + max_wait;
         for watcher in &mut self.0 {
-            match watcher.wait(deadline, |seen| seen.sight == sight).await? {
+            match watcher.wait(deadline, |seen| seen.state == state).await? {
                 Some(seen) => last = last.max(Some(seen.since)),
                 None => {
-                    let saw = *watcher.seen.borrow();
-                    let saw = saw.map(|seen| (seen.sight, seen.asked.elapsed()));
-                    let text = format!("{sight:?} not seen within {patience:?}, last {saw:?} ago");
-                    return Err(Failure::new(text).during(&watcher.place));
+                    let latest = *watcher.latest.borrow();
+                    let latest = latest.map(|seen| (seen.state, seen.sent_at.elapsed()));
+                    let text =
+                        format!("{state:?} not seen within {max_wait:?}, last {latest:?} ago");
+                    return Err(Failure::new(text).during(&watcher.label));
                 }
             }
         }
@@ -90,15 +96,15 @@ impl Watchers {
     ///
     /// # Errors
     /// When one sees something else, or has no answer within ten seconds.
-    pub(super) async fn still_see(&mut self, sight: Sight) -> Outcome {
+    pub(super) async fn confirm_state(&mut self, state: Visibility) -> Outcome {
         let begin = Instant::now();
         for watcher in &mut self.0 {
             let deadline = begin + Duration::from_secs(10);
-            let seen = watcher.wait(deadline, |seen| seen.asked > begin).await?;
-            let seen = seen.map(|seen| seen.sight);
-            if seen != Some(sight) {
-                let text = format!("saw {seen:?} instead of {sight:?}");
-                return Err(Failure::new(text).during(&watcher.place));
+            let seen = watcher.wait(deadline, |seen| seen.sent_at > begin).await?;
+            let seen = seen.map(|seen| seen.state);
+            if seen != Some(state) {
+                let text = format!("saw {seen:?} instead of {state:?}");
+                return Err(Failure::new(text).during(&watcher.label));
             }
         }
         Ok(())
@@ -110,10 +116,10 @@ impl Watcher {
     async fn wait(
         &mut self,
         deadline: Instant,
-        wanted: impl Fn(&Seen) -> bool,
-    ) -> Outcome<Option<Seen>> {
-        let wanted = |seen: &Last| seen.as_ref().is_some_and(&wanted);
-        let seen = tokio::time::timeout_at(deadline, self.seen.wait_for(wanted)).await;
+        predicate: impl Fn(&Observation) -> bool,
+    ) -> Outcome<Option<Observation>> {
+        let predicate = |seen: &LastObservation| seen.as_ref().is_some_and(&predicate);
+        let seen = tokio::time::timeout_at(deadline, self.latest.wait_for(predicate)).await;
         match seen.map(|seen| seen.map(|seen| *seen)) {
             Ok(Ok(seen)) => Ok(seen),
             Ok(Err(_)) => Err(self.failure().await),
@@ -127,56 +133,56 @@ impl Watcher {
             Ok(Ok(())) => Failure::new("the reader ended"),
             Err(error) => Failure::new(error.to_string()),
         };
-        failure.during(&self.place)
+        failure.during(&self.label)
     }
 }
 
-async fn look(
+async fn poll_state(
     address: SocketAddr,
-    hold: Hold,
-    whole: bool,
-    seen_tx: watch::Sender<Last>,
+    data: BoundData,
+    full_query: bool,
+    latest_tx: watch::Sender<LastObservation>,
 ) -> Outcome {
-    let question = hold.question();
+    let query = data.query();
     let mut client = None;
-    let mut last: Last = None;
+    let mut last: LastObservation = None;
     loop {
-        sleep(PAUSE).await;
-        let Some(open) = &mut client else {
+        sleep(POLL_INTERVAL).await;
+        let Some(conn) = &mut client else {
             client = Client::connect(address).await.ok();
             continue;
         };
-        let asked = Instant::now();
-        let answer = if whole { ask_all(open, &question).await } else { ask_fields(open).await };
-        let sight = match answer {
+        let sent_at = Instant::now();
+        let reply = if full_query { query_all(conn, &query).await } else { query_hlen(conn).await };
+        let state = match reply {
             None => {
                 client = None;
                 continue;
             }
             Some(Reply::Error(_)) => continue,
-            Some(Reply::Integer(count)) => hold.sight_of_fields(count)?,
-            Some(answer) => hold.sight(&answer)?,
+            Some(Reply::Integer(count)) => data.classify_hlen(count)?,
+            Some(reply) => data.classify(&reply)?,
         };
-        let since = last.filter(|last| last.sight == sight).map(|last| last.since);
-        last = Some(Seen { sight, since: since.unwrap_or_else(Instant::now), asked });
-        seen_tx.send_replace(last);
+        let since = last.filter(|last| last.state == state).map(|last| last.since);
+        last = Some(Observation { state, since: since.unwrap_or_else(Instant::now), sent_at });
+        latest_tx.send_replace(last);
     }
 }
 
 /// Returns the reply to EXEC, or none if the connection is of no use any more.
-async fn ask_all(client: &mut Client, question: &[u8]) -> Option<Reply> {
-    client.send(question).await.ok()?;
+async fn query_all(client: &mut Client, query: &[u8]) -> Option<Reply> {
+    client.send(query).await.ok()?;
     let mut last = None;
-    for _ in 0..Hold::REPLIES {
-        let Ok(Arrival::Reply(reply)) = client.next(ANSWER).await else { return None };
+    for _ in 0..BoundData::QUERY_REPLIES {
+        let Ok(Arrival::Reply(reply)) = client.next(REPLY_TIMEOUT).await else { return None };
         last = Some(reply);
     }
     last
 }
 
-async fn ask_fields(client: &mut Client) -> Option<Reply> {
+async fn query_hlen(client: &mut Client) -> Option<Reply> {
     client.send(b"HLEN fields\r\n").await.ok()?;
-    match client.next(ANSWER).await {
+    match client.next(REPLY_TIMEOUT).await {
         Ok(Arrival::Reply(reply)) => Some(reply),
         Ok(Arrival::Closed | Arrival::Nothing) | Err(_) => None,
     }

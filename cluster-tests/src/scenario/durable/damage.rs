@@ -51,7 +51,7 @@ impl fmt::Display for Damage {
 impl Damage {
     /// Does it to `bytes`; tells whether that changed anything.
     #[must_use]
-    pub(super) fn strike(self, bytes: &mut Vec<u8>) -> bool {
+    pub(super) fn apply(self, bytes: &mut Vec<u8>) -> bool {
         let Some(last) = bytes.iter().rposition(|byte| *byte != 0) else { return false };
         let end = last + 1;
         match self {
@@ -85,47 +85,47 @@ fn flip(bytes: &mut [u8], at: usize) -> bool {
 /// # Errors
 /// When the folder cannot be read.
 pub(super) fn files(folder: &Path) -> Outcome<Vec<PathBuf>> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            found.extend(files(&entry.path())?);
+            paths.extend(files(&entry.path())?);
         } else if entry.metadata()?.len() > 0 {
-            found.push(entry.path());
+            paths.push(entry.path());
         }
     }
-    found.sort();
-    Ok(found)
+    paths.sort();
+    Ok(paths)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn struck(damage: Damage, bytes: &[u8]) -> (bool, Vec<u8>) {
+    fn damaged(damage: Damage, bytes: &[u8]) -> (bool, Vec<u8>) {
         let mut bytes = bytes.to_vec();
-        (damage.strike(&mut bytes), bytes)
+        (damage.apply(&mut bytes), bytes)
     }
 
     #[test]
-    fn the_end_is_before_the_zeros() {
+    fn trailing_zeros_do_not_count_as_data() {
         let mut long = vec![7; 600];
         long.extend([0; 400]);
-        let (_, flipped) = struck(Damage::FlipBeforeEnd(1), &long);
+        let (_, flipped) = damaged(Damage::FlipBeforeEnd(1), &long);
         assert_eq!((flipped[598], flipped[599], flipped[600]), (7, 7 ^ 0x10, 0));
-        assert_eq!(struck(Damage::FlipInside, &long).1[300], 7 ^ 0x10);
-        assert_eq!(struck(Damage::Truncate(60), &long).1.len(), 540);
-        let (_, zeroed) = struck(Damage::ZeroSector, &long);
+        assert_eq!(damaged(Damage::FlipInside, &long).1[300], 7 ^ 0x10);
+        assert_eq!(damaged(Damage::Truncate(60), &long).1.len(), 540);
+        let (_, zeroed) = damaged(Damage::ZeroSector, &long);
         assert_eq!((zeroed[511], zeroed[512], zeroed.len()), (7, 0, 1000));
-        assert!(struck(Damage::Empty, &long).1.is_empty());
+        assert!(damaged(Damage::Empty, &long).1.is_empty());
     }
 
     #[test]
-    fn what_is_too_short_is_left_alone() {
+    fn too_short_input_is_unchanged() {
         for kind in KINDS {
-            assert_eq!(struck(kind, &[0, 0]), (false, vec![0, 0]), "{kind}");
+            assert_eq!(damaged(kind, &[0, 0]), (false, vec![0, 0]), "{kind}");
         }
-        assert_eq!(struck(Damage::FlipBeforeEnd(10), &[1; 5]), (false, vec![1; 5]));
-        assert_eq!(struck(Damage::Truncate(60), &[1; 5]), (false, vec![1; 5]));
+        assert_eq!(damaged(Damage::FlipBeforeEnd(10), &[1; 5]), (false, vec![1; 5]));
+        assert_eq!(damaged(Damage::Truncate(60), &[1; 5]), (false, vec![1; 5]));
     }
 }

@@ -21,13 +21,13 @@ use crate::harness::load::{self, Record, Writers};
 use crate::harness::process::{Cluster, Node, NodeOptions, Process, Signal, wait_for};
 
 /// How long a node may take to come up or to say why it does not.
-const START: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Writers of different rounds have ids this far apart.
-const ROUND: usize = 1000;
+const IDS_PER_ROUND: usize = 1000;
 
 /// The command line.
 #[derive(Debug, Args)]
-pub struct Line {
+pub struct DurableArgs {
     /// How many times all nodes are killed at once
     #[arg(long, default_value_t = 50)]
     rounds: usize,
@@ -49,12 +49,12 @@ pub struct Line {
 #[derive(Debug, Clone)]
 struct Round {
     writes: String,
-    up: Duration,
+    restart_time: Duration,
 }
 
 impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let up = figures::text(self.up);
+        let up = figures::text(self.restart_time);
         write!(f, "serving again {up} after the start, {}, none lost", self.writes)
     }
 }
@@ -63,43 +63,45 @@ impl fmt::Display for Round {
 ///
 /// # Errors
 /// When the harness itself fails.
-pub async fn run(line: &Line) -> Outcome<ExitCode> {
+pub async fn run(args: &DurableArgs) -> Outcome<ExitCode> {
     let mut failures = 0;
-    if line.rounds > 0 {
-        failures += kills(line, "all killed", line.rounds, None).await?;
+    if args.rounds > 0 {
+        failures += kill_rounds(args, "all killed", args.rounds, None).await?;
     }
-    if line.damages > 0 {
-        failures += figures::failed("damage to one of three", damage_one_of_three(line).await);
-        failures += figures::failed("damage to a node alone", damage_a_node_alone(line).await);
+    if args.damages > 0 {
+        failures += figures::failed("damage to one of three", damage_one_of_three(args).await);
+        failures += figures::failed("damage to a node alone", damage_a_node_alone(args).await);
     }
-    if line.full > 0 {
-        let full = figures::rounds("disk full", line.full, async |_| full_disk(line).await).await;
+    if args.full > 0 {
+        let full = figures::rounds("disk full", args.full, async |_| full_disk(args).await).await;
         failures += full.failed;
     }
-    if line.power > 0 {
-        match disks::Image::make(1024 * 1024 * 1024).await {
-            Ok(image) => failures += kills(line, "power cut", line.power, Some(&image)).await?,
-            Err(why) => {
-                figures::left_out(format!("power cuts, because no file system can be made: {why}"))
+    if args.power > 0 {
+        match disks::Image::create(1024 * 1024 * 1024).await {
+            Ok(image) => {
+                failures += kill_rounds(args, "power cut", args.power, Some(&image)).await?
             }
+            Err(reason) => figures::skipped(format!(
+                "power cuts, because no file system can be made: {reason}"
+            )),
         }
     }
-    Ok(figures::exit(failures))
+    Ok(figures::exit_code(failures))
 }
 
 /// A snapshot each 64 KiB of the log, so that kills and damage meet snapshots and all that happens around them.
 const CONFIG: &str = "[consensus]\nsnapshot_log_bytes = \"64 KiB\"\n";
 
 /// Starts nodes whose data lies in `folder`, or in the cluster's own if there is none.
-async fn durable(count: usize, folder: Option<&Path>) -> Outcome<Cluster> {
-    Cluster::start_with(count, |index, options, own| {
-        options.keep_in(&data_of(folder.unwrap_or(own), index));
-        options.configure(own, CONFIG)
+async fn start_durable(count: usize, folder: Option<&Path>) -> Outcome<Cluster> {
+    Cluster::start_with(count, |index, options, root| {
+        options.set_data_dir(&data_dir(folder.unwrap_or(root), index));
+        options.configure(root, CONFIG)
     })
     .await
 }
 
-fn data_of(folder: &Path, index: usize) -> PathBuf {
+fn data_dir(folder: &Path, index: usize) -> PathBuf {
     folder.join(format!("data{}", index + 1))
 }
 
@@ -111,7 +113,7 @@ fn ids(cluster: &Cluster) -> Vec<String> {
 async fn kill_all(cluster: &mut Cluster) -> Outcome {
     cluster.nodes.iter_mut().try_for_each(|node| node.process.signal(Signal::Kill))?;
     for node in &mut cluster.nodes {
-        node.process.wait(START).await?;
+        node.process.wait(START_TIMEOUT).await?;
     }
     Ok(())
 }
@@ -122,37 +124,39 @@ async fn check(cluster: &Cluster, records: &[Record]) -> Outcome {
 }
 
 /// Kills all three nodes under load, again and again. With an image, their data is on it, and its power is cut first.
-async fn kills(
-    line: &Line,
+async fn kill_rounds(
+    args: &DurableArgs,
     name: &str,
     count: usize,
     image: Option<&disks::Image>,
 ) -> Outcome<usize> {
-    let mut cluster = durable(3, image.map(disks::Image::folder)).await?;
+    let mut cluster = start_durable(3, image.map(disks::Image::folder)).await?;
     let (first, mut all) = (ids(&cluster), Vec::new());
     let rounds = figures::rounds(name, count, async |number| {
-        let load = Writers::at(&cluster.endpoints(), line.writers, number * ROUND);
+        let load = Writers::at(&cluster.endpoints(), args.writers, number * IDS_PER_ROUND);
         // Between 0.3 and 1.2 seconds, so that the kill meets every stage of a log and of its snapshots.
         sleep(Duration::from_millis(300 + (number as u64 * 373) % 900)).await;
-        image.map_or(Ok(()), disks::Image::cut)?;
+        image.map_or(Ok(()), disks::Image::cut_power)?;
         kill_all(&mut cluster).await?;
         let records = load.finish().await;
         cluster.nodes.clear();
         if let Some(image) = image {
-            wait_for("the file system to come back", START, || async { image.mount_again() })
+            wait_for("the file system to come back", START_TIMEOUT, || async { image.remount() })
                 .await?;
         }
         let start = Instant::now();
-        cluster.start_again().await?;
-        let up = start.elapsed();
+        cluster.restart().await?;
+        let restart_time = start.elapsed();
         ensure(ids(&cluster) == first, || format!("ids {first:?} became {:?}", ids(&cluster)))?;
         check(&cluster, &records).await?;
         let writes = load::summary(&records);
         all.extend(records);
-        Ok(Round { writes, up })
+        Ok(Round { writes, restart_time })
     })
     .await;
-    rounds.figure(&format!("{name}: from the start until all serve"), |round| Some(round.up));
+    rounds.figure(&format!("{name}: from the start until all serve"), |round| {
+        Some(round.restart_time)
+    });
     Ok(rounds.failed + figures::failed(&format!("{name}, at the end"), check(&cluster, &all).await))
 }
 
@@ -169,40 +173,40 @@ async fn fill(cluster: &Cluster) -> Outcome {
 }
 
 /// Strikes each file of one node while two others have all of it.
-async fn damage_one_of_three(line: &Line) -> Outcome {
-    let mut cluster = durable(3, None).await?;
-    let folder = data_of(cluster.folder.path(), 0);
+async fn damage_one_of_three(args: &DurableArgs) -> Outcome {
+    let mut cluster = start_durable(3, None).await?;
+    let folder = data_dir(cluster.folder.path(), 0);
     let mut all = Vec::new();
     let mut number = 0;
-    for kind in KINDS.into_iter().take(line.damages) {
-        for at in 0.. {
+    for kind in KINDS.into_iter().take(args.damages) {
+        for index in 0.. {
             number += 1;
-            let load = Writers::at(&cluster.endpoints(), line.writers, number * ROUND);
+            let load = Writers::at(&cluster.endpoints(), args.writers, number * IDS_PER_ROUND);
             fill(&cluster).await?;
             all.extend(load.finish().await);
             kill_all(&mut cluster).await?;
-            let what = strike(&folder, at, kind)?;
-            let Some(what) = what else {
-                cluster.start_again().await?;
+            let label = damage_file(&folder, index, kind)?;
+            let Some(label) = label else {
+                cluster.restart().await?;
                 break;
             };
             let outcome = start_damaged(&mut cluster, &folder, &all).await;
-            let told = outcome.map_err(|failure| failure.during(&what))?;
-            figures::note(format!("damage to one of three: {what}: {told}"));
+            let summary = outcome.map_err(|failure| failure.during(&label))?;
+            figures::note(format!("damage to one of three: {label}: {summary}"));
         }
     }
     Ok(())
 }
 
 /// Strikes the file at place `at`; none if there are not so many.
-fn strike(folder: &Path, at: usize, kind: Damage) -> Outcome<Option<String>> {
+fn damage_file(folder: &Path, index: usize, kind: Damage) -> Outcome<Option<String>> {
     let files = damage::files(folder)?;
-    let Some(file) = files.get(at) else { return Ok(None) };
+    let Some(file) = files.get(index) else { return Ok(None) };
     let mut bytes = std::fs::read(file)?;
-    let struck = kind.strike(&mut bytes);
+    let changed = kind.apply(&mut bytes);
     std::fs::write(file, bytes)?;
     let name = file.strip_prefix(folder).unwrap_or(file).display();
-    let effect = if struck { "" } else { " (too short, left as it is)" };
+    let effect = if changed { "" } else { " (too short, left as it is)" };
     Ok(Some(format!("{name}: {kind}{effect}")))
 }
 
@@ -212,40 +216,44 @@ async fn start_damaged(cluster: &mut Cluster, folder: &Path, all: &[Record]) -> 
     cluster.nodes.clear();
     let spawn =
         |options: &NodeOptions| Node::spawn(&cluster.program, options, cluster.folder.path());
-    let [damaged, whole @ ..] = &options[..] else { return Err(Failure::new("no nodes")) };
-    let processes: Vec<Process> = whole.iter().map(spawn).collect::<Outcome<_>>()?;
+    let [damaged, intact @ ..] = &options[..] else { return Err(Failure::new("no nodes")) };
+    let processes: Vec<Process> = intact.iter().map(spawn).collect::<Outcome<_>>()?;
     let mut nodes = Vec::new();
     for process in processes {
-        let node = Node::ready(process, START).await?;
-        node.serves().await?;
+        let node = Node::ready(process, START_TIMEOUT).await?;
+        node.wait_until_serving().await?;
         nodes.push(node);
     }
-    let (node, told) = match come_up(spawn(damaged)?).await? {
+    let (node, summary) = match await_ready_or_exit(spawn(damaged)?).await? {
         Ok(node) => (node, "it came back".to_owned()),
-        Err(why) => {
+        Err(reason) => {
             std::fs::remove_dir_all(folder)?;
-            (Node::ready(spawn(damaged)?, START).await?, format!("it ended with 1: {why}"))
+            (
+                Node::ready(spawn(damaged)?, START_TIMEOUT).await?,
+                format!("it ended with 1: {reason}"),
+            )
         }
     };
-    node.serves().await?;
+    node.wait_until_serving().await?;
     nodes.insert(0, node);
     cluster.nodes = nodes;
     check(cluster, all).await?;
-    Ok(told)
+    Ok(summary)
 }
 
 /// Waits until a node serves, or has ended with code 1 and a reason, which is returned.
-async fn come_up(mut process: Process) -> Outcome<Result<Node, String>> {
-    let deadline = Instant::now() + START;
+async fn await_ready_or_exit(mut process: Process) -> Outcome<Result<Node, String>> {
+    let deadline = Instant::now() + START_TIMEOUT;
     loop {
-        if let Some(why) = process.reason()? {
-            return Ok(Err(why));
+        if let Some(reason) = process.exit_reason()? {
+            return Ok(Err(reason));
         }
         if process.output().lines().any(|line| line.starts_with("ready ")) {
-            return Ok(Ok(Node::ready(process, START).await?));
+            return Ok(Ok(Node::ready(process, START_TIMEOUT).await?));
         }
         if Instant::now() > deadline {
-            let text = format!("neither up nor ended after {START:?}; {}", process.log_end());
+            let text =
+                format!("neither up nor ended after {START_TIMEOUT:?}; {}", process.log_tail());
             return Err(Failure::new(text));
         }
         sleep(Duration::from_millis(10)).await;
@@ -253,28 +261,31 @@ async fn come_up(mut process: Process) -> Outcome<Result<Node, String>> {
 }
 
 /// Strikes each file of a node that alone has the data: what it serves after that must be right, up to a lost end.
-async fn damage_a_node_alone(line: &Line) -> Outcome {
-    for kind in KINDS.into_iter().take(line.damages) {
-        for at in 0.. {
-            let mut cluster = durable(1, None).await?;
-            let folder = data_of(cluster.folder.path(), 0);
-            let load = Writers::at(&cluster.endpoints(), line.writers, 0);
+async fn damage_a_node_alone(args: &DurableArgs) -> Outcome {
+    for kind in KINDS.into_iter().take(args.damages) {
+        for index in 0.. {
+            let mut cluster = start_durable(1, None).await?;
+            let folder = data_dir(cluster.folder.path(), 0);
+            let load = Writers::at(&cluster.endpoints(), args.writers, 0);
             fill(&cluster).await?;
             kill_all(&mut cluster).await?;
             let records = load.finish().await;
-            let Some(what) = strike(&folder, at, kind)? else { break };
+            let Some(label) = damage_file(&folder, index, kind)? else { break };
             let Some(options) = cluster.options.first() else { break };
             let process = Node::spawn(&cluster.program, options, cluster.folder.path())?;
-            let told = match come_up(process).await.map_err(|failure| failure.during(&what))? {
-                Err(why) => format!("it ended with 1: {why}"),
+            let summary = match await_ready_or_exit(process)
+                .await
+                .map_err(|failure| failure.during(&label))?
+            {
+                Err(reason) => format!("it ended with 1: {reason}"),
                 Ok(node) => {
-                    node.serves().await.map_err(|failure| failure.during(&what))?;
-                    let lost = lost_end(&node, &records).await;
-                    let lost = lost.map_err(|failure| failure.during(&what))?;
+                    node.wait_until_serving().await.map_err(|failure| failure.during(&label))?;
+                    let lost = lost_tail(&node, &records).await;
+                    let lost = lost.map_err(|failure| failure.during(&label))?;
                     format!("it came back without the last {lost} of {} writes", total(&records))
                 }
             };
-            figures::note(format!("damage to a node alone: {what}: {told}"));
+            figures::note(format!("damage to a node alone: {label}: {summary}"));
         }
     }
     Ok(())
@@ -285,7 +296,7 @@ fn total(records: &[Record]) -> usize {
 }
 
 /// Returns how many acknowledged writes are missing, which must be the last ones of each writer.
-async fn lost_end(node: &Node, records: &[Record]) -> Outcome<usize> {
+async fn lost_tail(node: &Node, records: &[Record]) -> Outcome<usize> {
     let (mut client, mut count) = (node.client().await?, 0);
     for record in records {
         let lost = record.lost(&mut client).await?;
@@ -295,51 +306,51 @@ async fn lost_end(node: &Node, records: &[Record]) -> Outcome<usize> {
             return Err(Failure::new(text));
         }
         count += lost.len();
-        record.count(&mut client, lost.len() + 1).await?;
+        record.verify_numbers(&mut client, lost.len() + 1).await?;
     }
     Ok(count)
 }
 
 #[derive(Debug)]
-struct Full {
-    why: String,
-    after: usize,
+struct FullDiskRound {
+    reason: String,
+    writes: usize,
 }
 
-impl fmt::Display for Full {
+impl fmt::Display for FullDiskRound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ended with 1 after {} writes, the others went on: {}", self.after, self.why)
+        write!(f, "ended with 1 after {} writes, the others went on: {}", self.writes, self.reason)
     }
 }
 
 /// Gives one of three nodes a small disk, and writes until it is full.
-async fn full_disk(line: &Line) -> Outcome<Full> {
-    let small = disks::Small::mount(disks::SMALL)?;
-    let mut cluster = Cluster::start_with(3, |index, options, own| {
-        options.keep_in(&data_of(if index == 0 { small.folder() } else { own }, index));
+async fn full_disk(args: &DurableArgs) -> Outcome<FullDiskRound> {
+    let small = disks::Tmpfs::mount(disks::SMALL_SIZE)?;
+    let mut cluster = Cluster::start_with(3, |index, options, root| {
+        options.set_data_dir(&data_dir(if index == 0 { small.folder() } else { root }, index));
         Ok(())
     })
     .await?;
-    let load = Writers::at(&cluster.endpoints(), line.writers, 0);
+    let load = Writers::at(&cluster.endpoints(), args.writers, 0);
     let survivors = cluster.endpoints().split_off(1);
     let mut filler = cluster.nodes.get(1).ok_or_else(|| Failure::new("no node"))?.client().await?;
     let Some(victim) = cluster.nodes.first_mut() else { return Err(Failure::new("no node")) };
-    let (value, mut after) = (vec![b'x'; 64 * 1024], 0);
+    let (value, mut writes) = (vec![b'x'; 64 * 1024], 0);
     let deadline = Instant::now() + Duration::from_secs(60);
-    let why = loop {
-        if let Some(why) = victim.process.reason()? {
-            break why;
+    let reason = loop {
+        if let Some(reason) = victim.process.exit_reason()? {
+            break reason;
         }
         if Instant::now() > deadline {
-            let text = format!("still runs after {after} writes of 64 KiB to a small disk");
+            let text = format!("still runs after {writes} writes of 64 KiB to a small disk");
             return Err(Failure::new(text));
         }
         // Always the same keys: the state stays small, the log does not.
-        let key = format!("filler{}", after % 8);
+        let key = format!("filler{}", writes % 8);
         filler.call(&[b"SET", key.as_bytes(), &value]).await?;
-        after += 1;
+        writes += 1;
     };
     load::recover(&survivors).await?;
     load::check(&survivors, &load.finish().await, None).await?;
-    Ok(Full { why, after })
+    Ok(FullDiskRound { reason, writes })
 }

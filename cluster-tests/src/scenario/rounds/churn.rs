@@ -10,135 +10,135 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::board::{Board, busy};
-use super::sequence::Orders;
-use crate::harness::chance::Chance;
+use super::run_state::{RunState, busy_channel};
+use super::sequence::OrderCheck;
 use crate::harness::client::{Client, encode};
 use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::heard::{self, Heard, hear};
 use crate::harness::pace::Pace;
+use crate::harness::pushes::{self, PubSubEvent, next_event};
+use crate::harness::rng::Rng;
 
 /// Between two attempts to connect.
-const PAUSE: Duration = Duration::from_millis(10);
+const RECONNECT_DELAY: Duration = Duration::from_millis(10);
 /// How many channels all listeners hold together.
-const HELD: usize = 2_000;
+const SUBSCRIPTIONS_MAX: usize = 2_000;
 /// How many replies a publisher may wait for; it lets ticks pass until they come.
-const OWED_MAX: usize = 2_000;
+const IN_FLIGHT_MAX: usize = 2_000;
 /// The bytes of a payload beside its name and number.
-const FILLING: &str = "................................................................";
+const PADDING: &str = "................................................................";
 
 /// What the clients in the background have done.
 #[derive(Debug, Default)]
-pub(super) struct Done {
+pub(super) struct ChurnStats {
     pub(super) subscribed: u64,
     pub(super) unsubscribed: u64,
     pub(super) published: u64,
     pub(super) received: u64,
     pub(super) losses: u64,
-    pub(super) broken: Vec<String>,
+    pub(super) violations: Vec<String>,
 }
 
-impl Done {
-    pub(super) fn join(&mut self, other: Self) {
+impl ChurnStats {
+    pub(super) fn merge(&mut self, other: Self) {
         self.subscribed += other.subscribed;
         self.unsubscribed += other.unsubscribed;
         self.published += other.published;
         self.received += other.received;
         self.losses += other.losses;
-        self.broken.extend(other.broken);
+        self.violations.extend(other.violations);
     }
 }
 
 /// One client in the background.
 #[derive(Debug)]
-pub(super) struct Roamer {
+pub(super) struct ChurnClient {
     pub(super) id: usize,
     pub(super) endpoints: watch::Receiver<Vec<Endpoint>>,
-    pub(super) board: Arc<Board>,
-    pub(super) chance: Chance,
+    pub(super) state: Arc<RunState>,
+    pub(super) rng: Rng,
     /// Commands a second.
     pub(super) rate: f64,
     /// How many there are of its kind.
-    pub(super) of: usize,
+    pub(super) client_count: usize,
 }
 
-impl Roamer {
+impl ChurnClient {
     /// Gives the endpoint of its own place, counted around, so that the nodes share the clients evenly.
     async fn connect(&mut self) -> Outcome<(Endpoint, Client)> {
         let endpoints = self.endpoints.borrow().clone();
-        let place = self.id.checked_rem(endpoints.len()).unwrap_or_default();
-        let endpoint = endpoints.get(place).cloned();
+        let index = self.id.checked_rem(endpoints.len()).unwrap_or_default();
+        let endpoint = endpoints.get(index).cloned();
         let opened = match endpoint {
-            Some(endpoint) => heard::open(&endpoint).await.map(|client| (endpoint, client)),
+            Some(endpoint) => pushes::open(&endpoint).await.map(|client| (endpoint, client)),
             None => Err(Failure::new("no endpoint")),
         };
         if opened.is_err() {
-            sleep(PAUSE).await;
+            sleep(RECONNECT_DELAY).await;
         }
         opened
     }
 
     /// Subscribes and unsubscribes until the end.
-    pub(super) async fn listen(mut self) -> Done {
-        let mut done = Done::default();
-        while !self.board.is_over() {
+    pub(super) async fn listen(mut self) -> ChurnStats {
+        let mut stats = ChurnStats::default();
+        while !self.state.is_over() {
             let Ok((endpoint, client)) = self.connect().await else { continue };
             let mut listener = Listener {
                 client,
                 slot: endpoint.slot,
-                wanted: VecDeque::new(),
-                leaving: VecDeque::new(),
-                orders: Orders::default(),
+                subscribed: VecDeque::new(),
+                unsubscribing: VecDeque::new(),
+                order_check: OrderCheck::default(),
             };
             // It ends with the connection, and another one begins.
-            let _end = self.listen_at(&mut listener, &mut done).await;
-            for channel in listener.wanted.into_iter().chain(listener.leaving) {
-                self.board.release((endpoint.slot, channel));
+            let _result = self.listen_at(&mut listener, &mut stats).await;
+            for channel in listener.subscribed.into_iter().chain(listener.unsubscribing) {
+                self.state.release((endpoint.slot, channel));
             }
-            done.received += listener.orders.received;
+            stats.received += listener.order_check.received;
             let slot = endpoint.slot;
-            let broken = listener.orders.broken.iter().take(3);
-            done.broken.extend(broken.map(|text| format!("a listener at n{slot}: {text}")));
+            let broken = listener.order_check.violations.iter().take(3);
+            stats.violations.extend(broken.map(|text| format!("a listener at n{slot}: {text}")));
         }
-        done
+        stats
     }
 
-    async fn listen_at(&mut self, listener: &mut Listener, done: &mut Done) -> Outcome {
+    async fn listen_at(&mut self, listener: &mut Listener, stats: &mut ChurnStats) -> Outcome {
         let mut pace = Pace::new(self.rate);
-        let held_max = HELD / self.of.max(1);
-        while !self.board.is_over() {
+        let subscribed_max = SUBSCRIPTIONS_MAX / self.client_count.max(1);
+        while !self.state.is_over() {
             tokio::select! {
                 due = pace.due() => {
                     let mut batch = Vec::new();
                     for _ in 0..due {
-                        let Some(channel) = self.board.hold(listener.slot, &mut self.chance) else { continue };
-                        listener.wanted.push_back(channel);
-                        batch.extend(encode(&[b"SUBSCRIBE", busy(channel).as_bytes()]));
+                        let Some(channel) = self.state.reserve(listener.slot, &mut self.rng) else { continue };
+                        listener.subscribed.push_back(channel);
+                        batch.extend(encode(&[b"SUBSCRIBE", busy_channel(channel).as_bytes()]));
                     }
-                    while listener.wanted.len() > held_max {
-                        let Some(channel) = listener.wanted.pop_front() else { break };
-                        listener.leaving.push_back(channel);
-                        batch.extend(encode(&[b"UNSUBSCRIBE", busy(channel).as_bytes()]));
+                    while listener.subscribed.len() > subscribed_max {
+                        let Some(channel) = listener.subscribed.pop_front() else { break };
+                        listener.unsubscribing.push_back(channel);
+                        batch.extend(encode(&[b"UNSUBSCRIBE", busy_channel(channel).as_bytes()]));
                     }
                     listener.client.send(&batch).await?;
                 }
-                heard = hear(&mut listener.client, Duration::from_secs(1)) => match heard? {
-                    Heard::Message { payload, .. } => {
-                        let filled = payload.strip_suffix(FILLING.as_bytes());
-                        listener.orders.received(filled.unwrap_or_default());
+                event = next_event(&mut listener.client, Duration::from_secs(1)) => match event? {
+                    PubSubEvent::Message { payload, .. } => {
+                        let unpadded = payload.strip_suffix(PADDING.as_bytes());
+                        listener.order_check.on_message(unpadded.unwrap_or_default());
                     }
-                    Heard::Confirmed { what, .. } if what == "subscribe" => done.subscribed += 1,
-                    Heard::Confirmed { .. } => {
-                        done.unsubscribed += 1;
-                        if let Some(channel) = listener.leaving.pop_front() {
-                            self.board.release((listener.slot, channel));
+                    PubSubEvent::Confirmed { kind, .. } if kind == "subscribe" => stats.subscribed += 1,
+                    PubSubEvent::Confirmed { .. } => {
+                        stats.unsubscribed += 1;
+                        if let Some(channel) = listener.unsubscribing.pop_front() {
+                            self.state.release((listener.slot, channel));
                         }
                     }
-                    Heard::Lost(_) => done.losses += 1,
-                    Heard::Reply(reply) => return Err(Failure::new(reply.to_string())),
-                    Heard::Closed => return Err(Failure::new("closed")),
-                    Heard::Nothing => {}
+                    PubSubEvent::Lost(_) => stats.losses += 1,
+                    PubSubEvent::Reply(reply) => return Err(Failure::new(reply.to_string())),
+                    PubSubEvent::Closed => return Err(Failure::new("closed")),
+                    PubSubEvent::Nothing => {}
                 }
             }
         }
@@ -146,46 +146,51 @@ impl Roamer {
     }
 
     /// Publishes until the end.
-    pub(super) async fn publish(mut self) -> Done {
-        let mut done = Done::default();
-        let mut starts = 0_usize;
-        while !self.board.is_over() {
+    pub(super) async fn publish(mut self) -> ChurnStats {
+        let mut stats = ChurnStats::default();
+        let mut connections = 0_usize;
+        while !self.state.is_over() {
             let Ok((_, mut client)) = self.connect().await else { continue };
-            starts += 1;
-            let name = format!("p{}.{starts}", self.id);
+            connections += 1;
+            let name = format!("p{}.{connections}", self.id);
             // As above.
-            let _end = self.publish_at(&mut client, &name, &mut done).await;
+            let _result = self.publish_at(&mut client, &name, &mut stats).await;
         }
-        done
+        stats
     }
 
-    async fn publish_at(&mut self, client: &mut Client, name: &str, done: &mut Done) -> Outcome {
+    async fn publish_at(
+        &mut self,
+        client: &mut Client,
+        name: &str,
+        stats: &mut ChurnStats,
+    ) -> Outcome {
         let mut pace = Pace::new(self.rate);
-        let (mut owed, mut number) = (0_usize, 0_u64);
-        while !self.board.is_over() {
+        let (mut in_flight, mut number) = (0_usize, 0_u64);
+        while !self.state.is_over() {
             tokio::select! {
                 due = pace.due() => {
-                    if owed > OWED_MAX {
+                    if in_flight > IN_FLIGHT_MAX {
                         continue;
                     }
                     let mut batch = Vec::new();
                     for _ in 0..due {
                         number += 1;
-                        let channel = busy(self.board.draw(&mut self.chance));
-                        let payload = format!("{name}:{number}{FILLING}");
+                        let channel = busy_channel(self.state.pick_channel(&mut self.rng));
+                        let payload = format!("{name}:{number}{PADDING}");
                         batch.extend(encode(&[b"PUBLISH", channel.as_bytes(), payload.as_bytes()]));
                     }
-                    owed += due;
+                    in_flight += due;
                     client.send(&batch).await?;
                 }
-                heard = hear(client, Duration::from_secs(1)) => match heard? {
-                    Heard::Reply(reply) if reply.integer().is_some() => {
-                        owed = owed.saturating_sub(1);
-                        done.published += 1;
+                event = next_event(client, Duration::from_secs(1)) => match event? {
+                    PubSubEvent::Reply(reply) if reply.integer().is_some() => {
+                        in_flight = in_flight.saturating_sub(1);
+                        stats.published += 1;
                     }
-                    Heard::Reply(reply) => return Err(Failure::new(reply.to_string())),
-                    Heard::Closed => return Err(Failure::new("closed")),
-                    Heard::Message { .. } | Heard::Confirmed { .. } | Heard::Lost(_) | Heard::Nothing => {}
+                    PubSubEvent::Reply(reply) => return Err(Failure::new(reply.to_string())),
+                    PubSubEvent::Closed => return Err(Failure::new("closed")),
+                    PubSubEvent::Message { .. } | PubSubEvent::Confirmed { .. } | PubSubEvent::Lost(_) | PubSubEvent::Nothing => {}
                 }
             }
         }
@@ -198,8 +203,8 @@ struct Listener {
     client: Client,
     slot: usize,
     /// Subscribed to, the oldest first.
-    wanted: VecDeque<usize>,
+    subscribed: VecDeque<usize>,
     /// To be confirmed as unsubscribed, in this order.
-    leaving: VecDeque<usize>,
-    orders: Orders,
+    unsubscribing: VecDeque<usize>,
+    order_check: OrderCheck,
 }

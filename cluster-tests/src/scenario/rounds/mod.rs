@@ -4,10 +4,10 @@
 //! `order`), the nodes that come and go (`coming`). Invariant: a run that did not prune although it was to do so fails: it would
 //! have shown nothing.
 
-mod board;
 mod churn;
-mod coming;
+mod fleet_changes;
 mod order;
+mod run_state;
 mod sequence;
 mod tally;
 mod worker;
@@ -19,28 +19,28 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use self::board::Board;
-use self::churn::{Done, Roamer};
-use self::coming::Events;
-use self::order::{Pair, Seen};
+use self::churn::{ChurnClient, ChurnStats};
+use self::fleet_changes::FleetEvents;
+use self::order::{OrderPair, OrderStats};
+use self::run_state::RunState;
 use self::tally::Tally;
-use self::worker::{Way, Worker};
-use crate::harness::chance::Chance;
+use self::worker::{Worker, WorkerOptions};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
 use crate::harness::metrics::Counters;
 use crate::harness::process::{Group, Plan};
+use crate::harness::rng::Rng;
 
 /// How long the traffic runs before the first round, so that channels are pruned when it comes.
-const WARM: Duration = Duration::from_secs(3);
+const WARMUP: Duration = Duration::from_secs(3);
 /// How long a cluster may take to settle.
-const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Listeners and publishers in the background, for each node.
-const LISTENERS: usize = 4;
+const LISTENERS_PER_NODE: usize = 4;
 
 /// The command line.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Line {
+pub struct RoundsArgs {
     /// How many rounds; with --fleet more, if no node has joined and been killed by then
     #[arg(long, default_value_t = 100_000)]
     rounds: u64,
@@ -73,7 +73,7 @@ pub struct Line {
     rng_seed: Option<u64>,
 }
 
-impl Line {
+impl RoundsArgs {
     fn nodes(&self) -> usize {
         self.nodes.unwrap_or(if self.fleet { 5 } else { 3 })
     }
@@ -91,7 +91,7 @@ impl Line {
     fn config(&self) -> String {
         let mut config = String::new();
         if self.fleet {
-            config += coming::CONFIG;
+            config += fleet_changes::CONFIG;
         }
         if let Some(count) = self.prune_after {
             config += &format!("[pubsub]\nprune_after = {count}\n");
@@ -104,170 +104,171 @@ impl Line {
 ///
 /// # Errors
 /// When a message was missed that should have come, or the run did not show what it was to show.
-pub async fn run(line: &Line) -> Outcome {
-    let mut group = Group::new(Plan { config: line.config(), ..Plan::default() })?;
-    let result = all(line, &mut group).await;
+pub async fn run(args: &RoundsArgs) -> Outcome {
+    let mut group = Group::new(Plan { config: args.config(), ..Plan::default() })?;
+    let result = run_rounds(args, &mut group).await;
     group.with_logs(result)
 }
 
 /// What a run has shown.
 #[derive(Default)]
-struct Shown {
+struct RunStats {
     tally: Tally,
-    done: Done,
-    seen: Seen,
+    churn: ChurnStats,
+    order: OrderStats,
 }
 
-async fn all(line: &Line, group: &mut Group) -> Outcome {
-    let mut chance = Chance::new(line.rng_seed);
-    figures::note(format!("seed {}", chance.rng_seed()));
-    group.start(&(1..=line.nodes()).collect::<Vec<_>>()).await?;
-    group.settle(line.nodes().min(3), SETTLE_DEADLINE).await?;
-    let board = Arc::new(Board::new(line.rounds, line.channels, line.fleet));
+async fn run_rounds(args: &RoundsArgs, group: &mut Group) -> Outcome {
+    let mut rng = Rng::new(args.rng_seed);
+    figures::note(format!("seed {}", rng.rng_seed()));
+    group.start(&(1..=args.nodes()).collect::<Vec<_>>()).await?;
+    group.settle(args.nodes().min(3), SETTLE_TIMEOUT).await?;
+    let state = Arc::new(RunState::new(args.rounds, args.channels, args.fleet));
     let before = Counters::read(&group.open()).await?;
-    let mut tasks = background(line, group, &board, &mut chance);
-    if line.churn > 0 {
-        sleep(WARM).await;
+    let mut tasks = spawn_background(args, group, &state, &mut rng);
+    if args.churn > 0 {
+        sleep(WARMUP).await;
     }
-    let begun = Instant::now();
+    let start = Instant::now();
     let mut rounds = JoinSet::new();
-    for id in 0..line.workers {
-        let way = Way { is_mixed: line.churn > 0 || line.fleet, is_fleet: line.fleet };
+    for id in 0..args.workers {
+        let options =
+            WorkerOptions { is_mixed: args.churn > 0 || args.fleet, is_fleet: args.fleet };
         let worker = Worker {
             id,
-            way,
+            options,
             endpoints: group.endpoints(),
-            board: Arc::clone(&board),
-            chance: chance.branch(),
+            state: Arc::clone(&state),
+            rng: rng.fork(),
             subscribers: BTreeMap::new(),
             publishers: BTreeMap::new(),
             tally: Tally::default(),
         };
         rounds.spawn(worker.run());
     }
-    let fleet_chance = chance.branch();
-    let (shown, events) = tokio::join!(
+    let fleet_rng = rng.fork();
+    let (totals, events) = tokio::join!(
         async {
-            let mut shown = Shown::default();
+            let mut totals = RunStats::default();
             while let Some(tally) = rounds.join_next().await {
-                shown
-                    .tally
-                    .join(tally.map_err(|error| Failure::new(format!("a client broke: {error}")))?);
+                totals.tally.merge(
+                    tally.map_err(|error| Failure::new(format!("a client broke: {error}")))?,
+                );
             }
-            let lasted = begun.elapsed();
-            board.stop();
+            let elapsed = start.elapsed();
+            state.stop();
             while let Some(part) = tasks.join_next().await {
                 match part.map_err(|error| Failure::new(format!("a client broke: {error}")))? {
-                    Part::Done(done) => shown.done.join(done),
-                    Part::Seen(seen) => shown.seen.join(seen),
+                    TaskStats::Churn(stats) => totals.churn.merge(stats),
+                    TaskStats::Order(stats) => totals.order.merge(stats),
                 }
             }
-            Ok::<_, Failure>((shown, lasted))
+            Ok::<_, Failure>((totals, elapsed))
         },
         async {
-            if !line.fleet {
-                return Ok(Events::default());
+            if !args.fleet {
+                return Ok(FleetEvents::default());
             }
-            let events = coming::run(group, line.nodes(), &board, fleet_chance).await;
+            let events = fleet_changes::run(group, args.nodes(), &state, fleet_rng).await;
             // Without a fleet the rounds show nothing.
-            events.inspect_err(|_| board.stop())
+            events.inspect_err(|_| state.stop())
         }
     );
-    let (shown, lasted) = shown?;
+    let (totals, elapsed) = totals?;
     let after = Counters::read(&group.open()).await?;
-    let counters = Between { before, after };
-    judge(line, shown, &events?, &counters, lasted)
+    let counters = CounterSpan { before, after };
+    report_and_check(args, totals, &events?, &counters, elapsed)
 }
 
 /// What a task in the background gives at its end.
-enum Part {
-    Done(Done),
-    Seen(Seen),
+enum TaskStats {
+    Churn(ChurnStats),
+    Order(OrderStats),
 }
 
-fn background(
-    line: &Line,
+fn spawn_background(
+    args: &RoundsArgs,
     group: &Group,
-    board: &Arc<Board>,
-    chance: &mut Chance,
-) -> JoinSet<Part> {
+    state: &Arc<RunState>,
+    rng: &mut Rng,
+) -> JoinSet<TaskStats> {
     let mut tasks = JoinSet::new();
-    for id in 0..line.pairs {
-        let (endpoints, board, chance) = (group.endpoints(), Arc::clone(board), chance.branch());
-        let pair = Pair { id, endpoints, board, chance };
-        tasks.spawn(async { Part::Seen(pair.run().await) });
+    for id in 0..args.pairs {
+        let (endpoints, state, rng) = (group.endpoints(), Arc::clone(state), rng.fork());
+        let pair = OrderPair { id, endpoints, state, rng };
+        tasks.spawn(async { TaskStats::Order(pair.run().await) });
     }
-    let mut roamer = |id: usize, of: usize, rate: usize| Roamer {
+    let mut new_client = |id: usize, client_count: usize, rate: usize| ChurnClient {
         id,
         endpoints: group.endpoints(),
-        board: Arc::clone(board),
-        chance: chance.branch(),
+        state: Arc::clone(state),
+        rng: rng.fork(),
         #[expect(clippy::cast_precision_loss, reason = "some thousands")]
-        rate: rate as f64 / of.max(1) as f64,
-        of,
+        rate: rate as f64 / client_count.max(1) as f64,
+        client_count,
     };
-    if line.churn > 0 {
-        let (listeners, publishers) = (line.nodes() * LISTENERS, line.nodes());
+    if args.churn > 0 {
+        let (listeners, publishers) = (args.nodes() * LISTENERS_PER_NODE, args.nodes());
         for id in 0..listeners {
-            let roamer = roamer(id, listeners, line.churn);
-            tasks.spawn(async { Part::Done(roamer.listen().await) });
+            let client = new_client(id, listeners, args.churn);
+            tasks.spawn(async { TaskStats::Churn(client.listen().await) });
         }
         for id in 0..publishers {
-            let roamer = roamer(id, publishers, line.publishes);
-            tasks.spawn(async { Part::Done(roamer.publish().await) });
+            let client = new_client(id, publishers, args.publishes);
+            tasks.spawn(async { TaskStats::Churn(client.publish().await) });
         }
     }
     tasks
 }
 
 /// The counters of the nodes at the beginning and at the end.
-struct Between {
+struct CounterSpan {
     before: Counters,
     after: Counters,
 }
 
-impl Between {
-    fn grown(&self, name: &str) -> Option<u64> {
+impl CounterSpan {
+    fn delta(&self, name: &str) -> Option<u64> {
         self.after.since(&self.before, name)
     }
 }
 
-fn judge(
-    line: &Line,
-    mut shown: Shown,
-    events: &Events,
-    counters: &Between,
-    lasted: Duration,
+fn report_and_check(
+    args: &RoundsArgs,
+    mut totals: RunStats,
+    events: &FleetEvents,
+    counters: &CounterSpan,
+    elapsed: Duration,
 ) -> Outcome {
-    let name = line.name();
-    shown.tally.tell(name);
-    let seconds = lasted.as_secs_f64();
-    let Done { subscribed, unsubscribed, published, received, losses, .. } = &shown.done;
-    if line.churn > 0 {
+    let name = args.name();
+    totals.tally.print(name);
+    let seconds = elapsed.as_secs_f64();
+    let ChurnStats { subscribed, unsubscribed, published, received, losses, .. } = &totals.churn;
+    if args.churn > 0 {
         figures::figure(format!(
             "{name}: beside them {subscribed} subscribes, {unsubscribed} unsubscribes and {published} messages within \
              {seconds:.1} s and {} s before, {received} heard in order, {losses} pushes of a loss",
-            WARM.as_secs()
+            WARMUP.as_secs()
         ));
     }
-    let Seen { stretches, received, missing_told, .. } = &shown.seen;
+    let OrderStats { runs, received, reported_missing, .. } = &totals.order;
     figures::figure(format!(
-        "{name}: order over two channels of one publisher: {received} messages of {stretches} pairs, {} out of order, twice or \
-         missing, {missing_told} missing and told",
-        shown.seen.broken.len()
+        "{name}: order over two channels of one publisher: {received} messages of {runs} pairs, {} out of order, twice or \
+         missing, {reported_missing} missing and told",
+        totals.order.violations.len()
     ));
-    if line.fleet {
-        let Events { joins, leaves, kills, gone } = events;
-        let alive = shown.tally.told_of().difference(gone).count();
+    if args.fleet {
+        let FleetEvents { joins, leaves, kills, gone } = events;
+        let alive = totals.tally.lossy_publishers().difference(gone).count();
         figures::figure(format!(
             "{name}: {joins} joins, {leaves} planned leaves, {kills} kills; publishers that messages were missed and told of, though \
              nobody ended them: {alive}"
         ));
     }
-    let pruned = prunes(line, counters);
-    let broken = shown.seen.broken.iter().chain(&shown.done.broken);
-    broken.clone().take(20).for_each(|text| figures::note(format!("broken: {text}")));
-    let count = shown.tally.broken(line.fleet) + broken.count() as u64;
+    let pruned = check_prunes(args, counters);
+    let violations = totals.order.violations.iter().chain(&totals.churn.violations);
+    violations.clone().take(20).for_each(|text| figures::note(format!("broken: {text}")));
+    let count = totals.tally.violations(args.fleet) + violations.count() as u64;
     if count > 0 {
         return Err(Failure::new(format!("{name}: {count} promises were broken")));
     }
@@ -275,15 +276,15 @@ fn judge(
 }
 
 /// Tells how often channels were pruned and grafted. Fails where that never happened and should have.
-fn prunes(line: &Line, counters: &Between) -> Outcome {
-    let name = line.name();
-    let of = if line.fleet { ", by the nodes that live at the end" } else { "" };
-    let is_needed = line.churn > 0 || line.fleet;
-    match (counters.after.get(PRUNED), counters.grown(GRAFTS)) {
+fn check_prunes(args: &RoundsArgs, counters: &CounterSpan) -> Outcome {
+    let name = args.name();
+    let suffix = if args.fleet { ", by the nodes that live at the end" } else { "" };
+    let is_needed = args.churn > 0 || args.fleet;
+    match (counters.after.get(PRUNES_METRIC), counters.delta(GRAFTS_METRIC)) {
         (Some(pruned), Some(grafts)) => {
             figures::figure(format!(
                 "{name}: {grafts} grafts of channels that were pruned, and {pruned} are pruned at the end: at least {} \
-                 prunes{of}",
+                 prunes{suffix}",
                 grafts + pruned
             ));
             if is_needed && grafts == 0 {
@@ -295,11 +296,11 @@ fn prunes(line: &Line, counters: &Between) -> Outcome {
                 "{name}: the nodes do not tell their prunes and grafts"
             )));
         }
-        _ => figures::left_out(format!("{name}: prunes, because the nodes do not count them")),
+        _ => figures::skipped(format!("{name}: prunes, because the nodes do not count them")),
     }
     Ok(())
 }
 
 /// How many channels a node has pruned at its peers, and how often it has asked for such channels again.
-const PRUNED: &str = "quorate_lane_prunes_made";
-const GRAFTS: &str = "quorate_lane_grafts_total";
+const PRUNES_METRIC: &str = "quorate_lane_prunes_made";
+const GRAFTS_METRIC: &str = "quorate_lane_grafts_total";

@@ -9,10 +9,10 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::harness::figures::{self, quantile, text};
-use crate::harness::heard::Loss;
+use crate::harness::pushes::Loss;
 
 /// Misses that are printed in full.
-const TOLD_MAX: usize = 20;
+const DETAILS_MAX: usize = 20;
 
 /// How the channel of a round came to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +39,7 @@ impl Kind {
 
 /// What was seen of one round.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Facts {
+pub(super) struct RoundLog {
     /// How long SUBSCRIBE took, if it was confirmed.
     pub(super) confirmed: Option<Duration>,
     /// Whether PUBLISH was answered with a count.
@@ -47,9 +47,9 @@ pub(super) struct Facts {
     /// How long after PUBLISH was sent the message came first.
     pub(super) arrived: Option<Duration>,
     /// How often it came.
-    pub(super) times: usize,
+    pub(super) deliveries: usize,
     /// Why one of the two connections was of no more use, if it was.
-    pub(super) cut: Option<String>,
+    pub(super) conn_error: Option<String>,
     /// What the subscriber was told from SUBSCRIBE on.
     pub(super) losses: Vec<Loss>,
 }
@@ -62,39 +62,39 @@ pub(super) enum Verdict {
     /// A node went away before both sides had done their part, so that nothing was promised.
     Unknown,
     /// It did not come, and the subscriber was told of a loss on the link to the publisher.
-    MissedTold,
+    ReportedMiss,
     /// It did not come, and the subscriber knows nothing of it.
-    MissedUntold,
+    SilentMiss,
     /// The server neither confirmed nor published nor hung up.
     Stuck,
     /// It came more than once.
     Repeated,
 }
 
-impl Facts {
+impl RoundLog {
     /// Judges the round; `publisher` is the id of the node that published.
-    pub(super) fn judge(&self, publisher: &str) -> Verdict {
-        if self.times > 1 {
+    pub(super) fn verdict(&self, publisher: &str) -> Verdict {
+        if self.deliveries > 1 {
             return Verdict::Repeated;
         }
         if self.arrived.is_some() {
             return Verdict::Arrived;
         }
-        if self.cut.is_some() {
+        if self.conn_error.is_some() {
             return Verdict::Unknown;
         }
         if self.confirmed.is_none() || !self.is_published {
             return Verdict::Stuck;
         }
-        if self.is_told(publisher) { Verdict::MissedTold } else { Verdict::MissedUntold }
+        if self.has_loss_from(publisher) { Verdict::ReportedMiss } else { Verdict::SilentMiss }
     }
 
     /// Tells whether the subscriber knows that something on the link to `publisher` was lost.
-    pub(super) fn is_told(&self, publisher: &str) -> bool {
-        let is_it = |loss: &Loss| {
+    pub(super) fn has_loss_from(&self, publisher: &str) -> bool {
+        let is_match = |loss: &Loss| {
             loss.cause == "link" && loss.publisher.as_deref().is_some_and(|id| id == publisher)
         };
-        self.losses.iter().any(is_it)
+        self.losses.iter().any(is_match)
     }
 }
 
@@ -104,8 +104,8 @@ pub(super) struct Tally {
     rounds: [u64; 3],
     arrived: u64,
     unknown: u64,
-    missed_told: u64,
-    missed_untold: u64,
+    reported_misses: u64,
+    silent_misses: u64,
     stuck: u64,
     repeated: u64,
     /// Pushes that told of a loss, whether or not anything was missed.
@@ -113,14 +113,14 @@ pub(super) struct Tally {
     confirmed: Vec<Duration>,
     arrivals: Vec<Duration>,
     /// The nodes whose messages were missed and told.
-    told_of: BTreeSet<String>,
+    lossy_publishers: BTreeSet<String>,
     /// What went wrong, round by round.
-    remarks: Vec<String>,
+    details: Vec<String>,
 }
 
 /// Who took part in a round, for the line that tells what went wrong.
 #[derive(Debug, Clone)]
-pub(super) struct Scene {
+pub(super) struct RoundSetup {
     pub(super) kind: Kind,
     pub(super) number: u64,
     pub(super) channel: String,
@@ -131,34 +131,35 @@ pub(super) struct Scene {
 
 impl Tally {
     /// Judges and counts a round.
-    pub(super) fn add(&mut self, scene: &Scene, facts: &Facts) -> Verdict {
-        let verdict = facts.judge(&scene.publisher_id);
-        if let Some(rounds) = self.rounds.get_mut(scene.kind as usize) {
+    pub(super) fn add(&mut self, setup: &RoundSetup, log: &RoundLog) -> Verdict {
+        let verdict = log.verdict(&setup.publisher_id);
+        if let Some(rounds) = self.rounds.get_mut(setup.kind as usize) {
             *rounds += 1;
         }
         *match verdict {
             Verdict::Arrived => &mut self.arrived,
             Verdict::Unknown => &mut self.unknown,
-            Verdict::MissedTold => &mut self.missed_told,
-            Verdict::MissedUntold => &mut self.missed_untold,
+            Verdict::ReportedMiss => &mut self.reported_misses,
+            Verdict::SilentMiss => &mut self.silent_misses,
             Verdict::Stuck => &mut self.stuck,
             Verdict::Repeated => &mut self.repeated,
         } += 1;
-        self.losses += facts.losses.len() as u64;
-        self.confirmed.extend(facts.confirmed);
-        self.arrivals.extend(facts.arrived);
-        if verdict == Verdict::MissedTold {
-            self.told_of.insert(scene.publisher_id.clone());
+        self.losses += log.losses.len() as u64;
+        self.confirmed.extend(log.confirmed);
+        self.arrivals.extend(log.arrived);
+        if verdict == Verdict::ReportedMiss {
+            self.lossy_publishers.insert(setup.publisher_id.clone());
         }
-        if !matches!(verdict, Verdict::Arrived | Verdict::Unknown) && self.remarks.len() < TOLD_MAX
+        if !matches!(verdict, Verdict::Arrived | Verdict::Unknown)
+            && self.details.len() < DETAILS_MAX
         {
-            let Scene { kind, number, channel, subscriber, publisher, .. } = scene;
-            let losses: Vec<String> = facts.losses.iter().map(ToString::to_string).collect();
-            self.remarks.push(format!(
+            let RoundSetup { kind, number, channel, subscriber, publisher, .. } = setup;
+            let losses: Vec<String> = log.losses.iter().map(ToString::to_string).collect();
+            self.details.push(format!(
                 "{verdict:?}: round {number}, channel {channel} ({}), subscribed at n{subscriber}, published at \
                  n{publisher} ({}); told: [{}]",
                 kind.name(),
-                scene.publisher_id,
+                setup.publisher_id,
                 losses.join("; ")
             ));
         }
@@ -166,40 +167,40 @@ impl Tally {
     }
 
     /// Adds another count to this one.
-    pub(super) fn join(&mut self, other: Self) {
+    pub(super) fn merge(&mut self, other: Self) {
         for (sum, count) in self.rounds.iter_mut().zip(other.rounds) {
             *sum += count;
         }
         self.arrived += other.arrived;
         self.unknown += other.unknown;
-        self.missed_told += other.missed_told;
-        self.missed_untold += other.missed_untold;
+        self.reported_misses += other.reported_misses;
+        self.silent_misses += other.silent_misses;
         self.stuck += other.stuck;
         self.repeated += other.repeated;
         self.losses += other.losses;
-        self.told_of.extend(other.told_of);
+        self.lossy_publishers.extend(other.lossy_publishers);
         self.confirmed.extend(other.confirmed);
         self.arrivals.extend(other.arrivals);
-        self.remarks.extend(other.remarks);
+        self.details.extend(other.details);
     }
 
     /// Tells how many rounds broke the promise. Being told is an excuse only where nodes come and go.
-    pub(super) const fn broken(&self, is_fleet: bool) -> u64 {
-        let told = if is_fleet { 0 } else { self.missed_told };
-        self.missed_untold + self.stuck + self.repeated + told
+    pub(super) const fn violations(&self, is_fleet: bool) -> u64 {
+        let reported = if is_fleet { 0 } else { self.reported_misses };
+        self.silent_misses + self.stuck + self.repeated + reported
     }
 
     /// Returns the nodes whose messages were missed and told.
-    pub(super) const fn told_of(&self) -> &BTreeSet<String> {
-        &self.told_of
+    pub(super) const fn lossy_publishers(&self) -> &BTreeSet<String> {
+        &self.lossy_publishers
     }
 
     /// Prints the figures, and each round that went wrong.
-    pub(super) fn tell(&mut self, what: &str) {
-        for remark in self.remarks.iter().take(TOLD_MAX) {
-            figures::note(remark);
+    pub(super) fn print(&mut self, label: &str) {
+        for detail in self.details.iter().take(DETAILS_MAX) {
+            figures::note(detail);
         }
-        figures::figure(format!("{what}: {self}"));
+        figures::figure(format!("{label}: {self}"));
         self.confirmed.sort_unstable();
         self.arrivals.sort_unstable();
         let parts = [
@@ -209,9 +210,9 @@ impl Tally {
         for (name, times) in parts {
             let at = |share| quantile(times, share).map(text).unwrap_or_default();
             let worst = times.last().copied().map(text).unwrap_or_default();
-            let (half, most) = (at(0.5), at(0.99));
+            let (median, p99) = (at(0.5), at(0.99));
             figures::figure(format!(
-                "{what}: {name}: median {half}, p99 {most}, worst {worst}, of {}",
+                "{label}: {name}: median {median}, p99 {p99}, worst {worst}, of {}",
                 times.len()
             ));
         }
@@ -228,8 +229,8 @@ impl fmt::Display for Tally {
             .collect();
         let rounds: u64 = self.rounds.iter().sum();
         write!(f, "{rounds} rounds ({}), {} arrived, ", kinds.join(", "), self.arrived)?;
-        let Self { missed_told, missed_untold, stuck, repeated, unknown, losses, .. } = self;
-        write!(f, "{missed_untold} missed and not told, {missed_told} missed and told, ")?;
+        let Self { reported_misses, silent_misses, stuck, repeated, unknown, losses, .. } = self;
+        write!(f, "{silent_misses} missed and not told, {reported_misses} missed and told, ")?;
         write!(
             f,
             "{unknown} unknown, {stuck} stuck, {repeated} repeated, {losses} pushes of a loss"
@@ -245,36 +246,42 @@ mod tests {
         Loss { cause: cause.into(), count: None, publisher: Some(publisher.into()) }
     }
 
-    fn facts() -> Facts {
+    fn delivered() -> RoundLog {
         let time = Some(Duration::from_millis(1));
-        Facts { confirmed: time, is_published: true, arrived: time, times: 1, ..Facts::default() }
+        RoundLog {
+            confirmed: time,
+            is_published: true,
+            arrived: time,
+            deliveries: 1,
+            ..RoundLog::default()
+        }
     }
 
-    fn missed() -> Facts {
-        Facts { arrived: None, times: 0, ..facts() }
+    fn missed() -> RoundLog {
+        RoundLog { arrived: None, deliveries: 0, ..delivered() }
     }
 
     #[test]
     fn each_planted_fault_is_judged() {
-        assert_eq!(facts().judge("a"), Verdict::Arrived);
-        assert_eq!(missed().judge("a"), Verdict::MissedUntold);
-        let told = Facts { losses: vec![loss("link", "a")], ..missed() };
-        assert_eq!(told.judge("a"), Verdict::MissedTold);
-        assert_eq!(told.judge("b"), Verdict::MissedUntold, "another link");
-        let slow = Facts { losses: vec![loss("slow", "a")], ..missed() };
-        assert_eq!(slow.judge("a"), Verdict::MissedUntold, "no link");
-        let unconfirmed = Facts { confirmed: None, ..missed() };
-        assert_eq!(unconfirmed.judge("a"), Verdict::Stuck);
-        let unpublished = Facts { is_published: false, ..missed() };
-        assert_eq!(unpublished.judge("a"), Verdict::Stuck);
-        let cut = Facts { cut: Some("closed".into()), ..unpublished };
-        assert_eq!(cut.judge("a"), Verdict::Unknown);
-        assert_eq!(Facts { times: 2, ..facts() }.judge("a"), Verdict::Repeated);
+        assert_eq!(delivered().verdict("a"), Verdict::Arrived);
+        assert_eq!(missed().verdict("a"), Verdict::SilentMiss);
+        let reported = RoundLog { losses: vec![loss("link", "a")], ..missed() };
+        assert_eq!(reported.verdict("a"), Verdict::ReportedMiss);
+        assert_eq!(reported.verdict("b"), Verdict::SilentMiss, "another link");
+        let slow = RoundLog { losses: vec![loss("slow", "a")], ..missed() };
+        assert_eq!(slow.verdict("a"), Verdict::SilentMiss, "no link");
+        let unconfirmed = RoundLog { confirmed: None, ..missed() };
+        assert_eq!(unconfirmed.verdict("a"), Verdict::Stuck);
+        let unpublished = RoundLog { is_published: false, ..missed() };
+        assert_eq!(unpublished.verdict("a"), Verdict::Stuck);
+        let cut = RoundLog { conn_error: Some("closed".into()), ..unpublished };
+        assert_eq!(cut.verdict("a"), Verdict::Unknown);
+        assert_eq!(RoundLog { deliveries: 2, ..delivered() }.verdict("a"), Verdict::Repeated);
     }
 
     #[test]
-    fn no_fault_is_lost_when_counts_are_joined() {
-        let scene = Scene {
+    fn merging_keeps_all_failures() {
+        let setup = RoundSetup {
             kind: Kind::Busy,
             number: 7,
             channel: "c".into(),
@@ -282,16 +289,16 @@ mod tests {
             publisher: 2,
             publisher_id: "a".into(),
         };
-        let told = Facts { losses: vec![loss("link", "a")], ..missed() };
+        let reported = RoundLog { losses: vec![loss("link", "a")], ..missed() };
         let mut all = Tally::default();
-        for facts in [facts(), missed(), told, Facts { times: 2, ..facts() }] {
+        for log in [delivered(), missed(), reported, RoundLog { deliveries: 2, ..delivered() }] {
             let mut one = Tally::default();
-            one.add(&scene, &facts);
-            all.join(one);
+            one.add(&setup, &log);
+            all.merge(one);
         }
-        assert_eq!((all.broken(true), all.broken(false)), (2, 3));
-        assert_eq!((all.arrived, all.rounds, all.remarks.len()), (1, [0, 0, 4], 3));
-        assert!(all.remarks[0].contains("round 7, channel c (busy), subscribed at n1"));
+        assert_eq!((all.violations(true), all.violations(false)), (2, 3));
+        assert_eq!((all.arrived, all.rounds, all.details.len()), (1, [0, 0, 4], 3));
+        assert!(all.details[0].contains("round 7, channel c (busy), subscribed at n1"));
         let text = all.to_string();
         assert!(
             text.contains("4 rounds (4 busy), 1 arrived, 1 missed and not told, 1 missed and told")

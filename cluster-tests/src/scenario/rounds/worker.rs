@@ -10,26 +10,26 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::board::{Board, busy};
-use super::tally::{Facts, Kind, Scene, Tally, Verdict};
-use crate::harness::chance::Chance;
+use super::run_state::{RunState, busy_channel};
+use super::tally::{Kind, RoundLog, RoundSetup, Tally, Verdict};
 use crate::harness::client::{Client, encode};
-use crate::harness::endpoint::{Endpoint, another};
-use crate::harness::heard::{self, Heard, hear};
+use crate::harness::endpoint::{Endpoint, pick_other};
+use crate::harness::pushes::{self, PubSubEvent, next_event};
 use crate::harness::reply::Reply;
+use crate::harness::rng::Rng;
 
 /// How long a message may take, and a confirmation, before it counts as missing.
-const DEADLINE: Duration = Duration::from_secs(5);
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after PUBLISH the news of a loss may take where links break: a dead peer is noticed after about two seconds.
-const TOLD_DEADLINE: Duration = Duration::from_secs(10);
+const LOSS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long SUBSCRIBE may take: it may have to wait until a dead publisher is noticed.
-const CONFIRM_DEADLINE: Duration = Duration::from_secs(10);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many messages go before, at least, to a channel that shall be pruned, and how many more at most.
 const PRIMERS: (usize, usize) = (6, 8);
 
 /// Which rounds are done, and how.
 #[derive(Debug, Clone)]
-pub(super) struct Way {
+pub(super) struct WorkerOptions {
     /// Whether channels with traffic and channels that were published to before take part.
     pub(super) is_mixed: bool,
     /// Whether nodes come and go.
@@ -40,10 +40,10 @@ pub(super) struct Way {
 #[derive(Debug)]
 pub(super) struct Worker {
     pub(super) id: usize,
-    pub(super) way: Way,
+    pub(super) options: WorkerOptions,
     pub(super) endpoints: watch::Receiver<Vec<Endpoint>>,
-    pub(super) board: Arc<Board>,
-    pub(super) chance: Chance,
+    pub(super) state: Arc<RunState>,
+    pub(super) rng: Rng,
     /// Open connections by the ids of their nodes.
     pub(super) subscribers: BTreeMap<String, Client>,
     pub(super) publishers: BTreeMap<String, Client>,
@@ -51,17 +51,17 @@ pub(super) struct Worker {
 }
 
 /// The two connections of a round, and what is awaited on them.
-struct Pair {
+struct ConnPair {
     subscriber: Client,
     publisher: Client,
     /// Replies to PUBLISH that have not been read.
-    owed: usize,
+    in_flight: usize,
 }
 
 impl Worker {
     /// Does rounds until none is left.
     pub(super) async fn run(mut self) -> Tally {
-        while let Some(number) = self.board.next_round() {
+        while let Some(number) = self.state.next_round() {
             self.round(number).await;
         }
         self.tally
@@ -69,126 +69,126 @@ impl Worker {
 
     async fn round(&mut self, number: u64) {
         let endpoints = self.endpoints.borrow().clone();
-        let Some(at) = self.chance.pick(&endpoints.iter().collect::<Vec<_>>()).cloned() else {
+        let Some(to) = self.rng.pick(&endpoints.iter().collect::<Vec<_>>()).cloned() else {
             return sleep(Duration::from_millis(20)).await;
         };
-        let Some(from) = another(&endpoints, Some(at.slot), &mut self.chance) else { return };
-        let kind = match self.chance.below(4) {
-            0 if self.way.is_mixed => Kind::Primed,
-            1 | 2 if self.way.is_mixed => Kind::Busy,
+        let Some(from) = pick_other(&endpoints, Some(to.slot), &mut self.rng) else { return };
+        let kind = match self.rng.below(4) {
+            0 if self.options.is_mixed => Kind::Primed,
+            1 | 2 if self.options.is_mixed => Kind::Busy,
             _ => Kind::Fresh,
         };
-        let held = (kind == Kind::Busy).then(|| self.board.hold(at.slot, &mut self.chance));
-        let (kind, held) = match held {
+        let reserved = (kind == Kind::Busy).then(|| self.state.reserve(to.slot, &mut self.rng));
+        let (kind, reserved) = match reserved {
             Some(None) => (Kind::Fresh, None),
             other => (kind, other.flatten()),
         };
-        let channel = held.map_or_else(|| format!("round:{}:{number}", self.id), busy);
-        let scene = Scene {
+        let channel = reserved.map_or_else(|| format!("round:{}:{number}", self.id), busy_channel);
+        let setup = RoundSetup {
             kind,
             number,
             channel,
-            subscriber: at.slot,
+            subscriber: to.slot,
             publisher: from.slot,
             publisher_id: from.id.clone(),
         };
-        let (facts, pair) = self.play(&scene, &at, &from).await;
-        let verdict = self.tally.add(&scene, &facts);
+        let (log, pair) = self.play(&setup, &to, &from).await;
+        let verdict = self.tally.add(&setup, &log);
         // After anything but the usual, both connections begin anew.
         if let (Verdict::Arrived, Some(pair)) = (verdict, pair) {
-            self.subscribers.insert(at.id, pair.subscriber);
+            self.subscribers.insert(to.id, pair.subscriber);
             self.publishers.insert(from.id, pair.publisher);
         }
-        if let Some(channel) = held {
-            self.board.release((at.slot, channel));
+        if let Some(channel) = reserved {
+            self.state.release((to.slot, channel));
         }
     }
 
     /// Plays one round; what is cut is told in the facts.
     async fn play(
         &mut self,
-        scene: &Scene,
-        at: &Endpoint,
+        setup: &RoundSetup,
+        to: &Endpoint,
         from: &Endpoint,
-    ) -> (Facts, Option<Pair>) {
-        let mut facts = Facts::default();
+    ) -> (RoundLog, Option<ConnPair>) {
+        let mut log = RoundLog::default();
         let open = async |clients: &mut BTreeMap<String, Client>, endpoint: &Endpoint| {
-            let known = clients.remove(&endpoint.id);
-            match known {
+            let cached = clients.remove(&endpoint.id);
+            match cached {
                 Some(client) => Ok(client),
-                None => heard::open(endpoint).await,
+                None => pushes::open(endpoint).await,
             }
         };
-        let subscriber = open(&mut self.subscribers, at).await;
+        let subscriber = open(&mut self.subscribers, to).await;
         let publisher = open(&mut self.publishers, from).await;
         let (subscriber, publisher) = match (subscriber, publisher) {
             (Ok(subscriber), Ok(publisher)) => (subscriber, publisher),
             (Err(failure), _) | (_, Err(failure)) => {
-                facts.cut = Some(failure.to_string());
-                return (facts, None);
+                log.conn_error = Some(failure.to_string());
+                return (log, None);
             }
         };
-        let mut pair = Pair { subscriber, publisher, owed: 0 };
-        let channel = scene.channel.as_bytes();
-        let primers = PRIMERS.0 + self.chance.below(PRIMERS.1);
-        let payload = format!("round {} of {}", scene.number, self.id);
-        let played = async {
-            pair.forget_earlier().await?;
-            if scene.kind == Kind::Primed {
+        let mut pair = ConnPair { subscriber, publisher, in_flight: 0 };
+        let channel = setup.channel.as_bytes();
+        let primers = PRIMERS.0 + self.rng.below(PRIMERS.1);
+        let payload = format!("round {} of {}", setup.number, self.id);
+        let result = async {
+            pair.drain_stale().await?;
+            if setup.kind == Kind::Primed {
                 let batch = encode(&[b"PUBLISH", channel, b"primer"]).repeat(primers);
                 pair.publisher.send(&batch).await.map_err(|failure| failure.to_string())?;
-                pair.owed = primers;
+                pair.in_flight = primers;
             }
-            pair.subscribe(channel, &mut facts).await?;
-            pair.publish(channel, payload.as_bytes(), self.way.is_fleet, scene, &mut facts).await
+            pair.subscribe(channel, &mut log).await?;
+            pair.publish(channel, payload.as_bytes(), self.options.is_fleet, setup, &mut log).await
         };
-        let played: Result<(), String> = played.await;
-        facts.cut = played.err();
-        if facts.cut.is_some() {
-            return (facts, None);
+        let result: Result<(), String> = result.await;
+        log.conn_error = result.err();
+        if log.conn_error.is_some() {
+            return (log, None);
         }
         // What happens to the connection now changes nothing about this round, unless the message comes again.
-        let is_usable = pair.unsubscribe(channel, payload.as_bytes(), &mut facts).await.is_ok();
-        (facts, is_usable.then_some(pair))
+        let is_usable = pair.unsubscribe(channel, payload.as_bytes(), &mut log).await.is_ok();
+        (log, is_usable.then_some(pair))
     }
 }
 
-impl Pair {
+impl ConnPair {
     /// Reads what is there before the round begins, and drops it.
-    async fn forget_earlier(&mut self) -> Result<(), String> {
+    async fn drain_stale(&mut self) -> Result<(), String> {
         loop {
-            let heard = hear(&mut self.subscriber, Duration::ZERO).await;
-            match heard.map_err(|failure| failure.to_string())? {
-                Heard::Nothing => return Ok(()),
-                Heard::Closed => return Err("the subscriber was cut off before".into()),
-                Heard::Message { .. }
-                | Heard::Confirmed { .. }
-                | Heard::Lost(_)
-                | Heard::Reply(_) => {}
+            let event = next_event(&mut self.subscriber, Duration::ZERO).await;
+            match event.map_err(|failure| failure.to_string())? {
+                PubSubEvent::Nothing => return Ok(()),
+                PubSubEvent::Closed => return Err("the subscriber was cut off before".into()),
+                PubSubEvent::Message { .. }
+                | PubSubEvent::Confirmed { .. }
+                | PubSubEvent::Lost(_)
+                | PubSubEvent::Reply(_) => {}
             }
         }
     }
 
-    async fn subscribe(&mut self, channel: &[u8], facts: &mut Facts) -> Result<(), String> {
-        let begun = Instant::now();
+    async fn subscribe(&mut self, channel: &[u8], log: &mut RoundLog) -> Result<(), String> {
+        let start = Instant::now();
         let line = encode(&[b"SUBSCRIBE", channel]);
         self.subscriber.send(&line).await.map_err(|failure| failure.to_string())?;
         loop {
-            let left = CONFIRM_DEADLINE.saturating_sub(begun.elapsed());
-            let heard = hear(&mut self.subscriber, left).await;
-            match heard.map_err(|failure| failure.to_string())? {
-                Heard::Confirmed { what, channel: name }
-                    if what == "subscribe" && name == channel =>
+            let remaining = CONFIRM_TIMEOUT.saturating_sub(start.elapsed());
+            let event = next_event(&mut self.subscriber, remaining).await;
+            match event.map_err(|failure| failure.to_string())? {
+                PubSubEvent::Confirmed { kind, channel: name }
+                    if kind == "subscribe" && name == channel =>
                 {
-                    facts.confirmed = Some(begun.elapsed());
+                    log.confirmed = Some(start.elapsed());
                     return Ok(());
                 }
-                Heard::Lost(loss) => facts.losses.push(loss),
-                Heard::Reply(reply) => return Err(format!("SUBSCRIBE gave {reply}")),
-                Heard::Closed => return Err("the subscriber was cut off".into()),
+                PubSubEvent::Lost(loss) => log.losses.push(loss),
+                PubSubEvent::Reply(reply) => return Err(format!("SUBSCRIBE gave {reply}")),
+                PubSubEvent::Closed => return Err("the subscriber was cut off".into()),
                 // The verdict is that it is stuck.
-                Heard::Nothing => return Ok(()),
-                Heard::Message { .. } | Heard::Confirmed { .. } => {}
+                PubSubEvent::Nothing => return Ok(()),
+                PubSubEvent::Message { .. } | PubSubEvent::Confirmed { .. } => {}
             }
         }
     }
@@ -199,45 +199,45 @@ impl Pair {
         channel: &[u8],
         payload: &[u8],
         is_fleet: bool,
-        scene: &Scene,
-        facts: &mut Facts,
+        setup: &RoundSetup,
+        log: &mut RoundLog,
     ) -> Result<(), String> {
-        if facts.confirmed.is_none() {
+        if log.confirmed.is_none() {
             return Ok(());
         }
-        let begun = Instant::now();
+        let start = Instant::now();
         let line = encode(&[b"PUBLISH", channel, payload]);
         self.publisher.send(&line).await.map_err(|failure| failure.to_string())?;
-        self.owed += 1;
-        while facts.arrived.is_none() || self.owed > 0 {
-            let is_told = facts.is_told(&scene.publisher_id);
-            let patience = if is_fleet && !is_told { TOLD_DEADLINE } else { DEADLINE };
-            let left = patience.saturating_sub(begun.elapsed());
-            if left.is_zero() {
+        self.in_flight += 1;
+        while log.arrived.is_none() || self.in_flight > 0 {
+            let has_loss = log.has_loss_from(&setup.publisher_id);
+            let max_wait = if is_fleet && !has_loss { LOSS_TIMEOUT } else { MESSAGE_TIMEOUT };
+            let remaining = max_wait.saturating_sub(start.elapsed());
+            if remaining.is_zero() {
                 break;
             }
             tokio::select! {
-                heard = hear(&mut self.subscriber, left) => {
-                    match heard.map_err(|failure| failure.to_string())? {
-                        Heard::Message { payload: came, .. } if came == payload => {
-                            facts.arrived.get_or_insert(begun.elapsed());
-                            facts.times += 1;
+                event = next_event(&mut self.subscriber, remaining) => {
+                    match event.map_err(|failure| failure.to_string())? {
+                        PubSubEvent::Message { payload: received, .. } if received == payload => {
+                            log.arrived.get_or_insert(start.elapsed());
+                            log.deliveries += 1;
                         }
-                        Heard::Lost(loss) => facts.losses.push(loss),
-                        Heard::Closed => return Err("the subscriber was cut off".into()),
-                        Heard::Reply(_) | Heard::Message { .. } | Heard::Confirmed { .. } | Heard::Nothing => {}
+                        PubSubEvent::Lost(loss) => log.losses.push(loss),
+                        PubSubEvent::Closed => return Err("the subscriber was cut off".into()),
+                        PubSubEvent::Reply(_) | PubSubEvent::Message { .. } | PubSubEvent::Confirmed { .. } | PubSubEvent::Nothing => {}
                     }
                 }
-                answer = hear(&mut self.publisher, left), if self.owed > 0 => {
+                answer = next_event(&mut self.publisher, remaining), if self.in_flight > 0 => {
                     match answer.map_err(|failure| failure.to_string())? {
-                        Heard::Reply(Reply::Integer(_)) => self.owed -= 1,
-                        Heard::Reply(reply) => return Err(format!("PUBLISH gave {reply}")),
-                        Heard::Closed => return Err("the publisher was cut off".into()),
-                        Heard::Message { .. } | Heard::Confirmed { .. } | Heard::Lost(_) | Heard::Nothing => {}
+                        PubSubEvent::Reply(Reply::Integer(_)) => self.in_flight -= 1,
+                        PubSubEvent::Reply(reply) => return Err(format!("PUBLISH gave {reply}")),
+                        PubSubEvent::Closed => return Err("the publisher was cut off".into()),
+                        PubSubEvent::Message { .. } | PubSubEvent::Confirmed { .. } | PubSubEvent::Lost(_) | PubSubEvent::Nothing => {}
                     }
                 }
             }
-            facts.is_published = self.owed == 0;
+            log.is_published = self.in_flight == 0;
         }
         Ok(())
     }
@@ -247,24 +247,26 @@ impl Pair {
         &mut self,
         channel: &[u8],
         payload: &[u8],
-        facts: &mut Facts,
+        log: &mut RoundLog,
     ) -> Result<(), String> {
-        let begun = Instant::now();
+        let start = Instant::now();
         let line = encode(&[b"UNSUBSCRIBE", channel]);
         self.subscriber.send(&line).await.map_err(|failure| failure.to_string())?;
         loop {
-            let left = DEADLINE.saturating_sub(begun.elapsed());
-            let heard = hear(&mut self.subscriber, left).await;
-            match heard.map_err(|failure| failure.to_string())? {
-                Heard::Confirmed { what, .. } if what == "unsubscribe" => return Ok(()),
-                Heard::Message { payload: came, .. } if came == payload => {
+            let remaining = MESSAGE_TIMEOUT.saturating_sub(start.elapsed());
+            let event = next_event(&mut self.subscriber, remaining).await;
+            match event.map_err(|failure| failure.to_string())? {
+                PubSubEvent::Confirmed { kind, .. } if kind == "unsubscribe" => return Ok(()),
+                PubSubEvent::Message { payload: received, .. } if received == payload => {
                     // Too late counts as missed.
-                    facts.times += usize::from(facts.arrived.is_some());
+                    log.deliveries += usize::from(log.arrived.is_some());
                 }
-                Heard::Lost(loss) => facts.losses.push(loss),
-                Heard::Closed => return Err("the subscriber was cut off".into()),
-                Heard::Nothing => return Err("UNSUBSCRIBE was not confirmed".into()),
-                Heard::Reply(_) | Heard::Message { .. } | Heard::Confirmed { .. } => {}
+                PubSubEvent::Lost(loss) => log.losses.push(loss),
+                PubSubEvent::Closed => return Err("the subscriber was cut off".into()),
+                PubSubEvent::Nothing => return Err("UNSUBSCRIBE was not confirmed".into()),
+                PubSubEvent::Reply(_)
+                | PubSubEvent::Message { .. }
+                | PubSubEvent::Confirmed { .. } => {}
             }
         }
     }

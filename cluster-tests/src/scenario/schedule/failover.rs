@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::spread::{self, Spread};
-use super::{IDS, Round, SETTLE_DEADLINE, Timing, group, on_cluster, play, wrote};
+use super::gap_stats::{self, GapStats};
+use super::{
+    IDS_PER_ROUND, Round, SETTLE_TIMEOUT, Timing, acked_during, group, on_cluster, run_round,
+};
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures::{self, Rounds};
 use crate::harness::load::Writers;
@@ -18,11 +20,12 @@ use crate::harness::network::{self, Network};
 use crate::harness::process::{Group, Plan};
 
 /// Each node counts as a host of its own and sees no other's lock, so a dead node is only silent.
-const APART: &str = "[node]\nhost = \"host-{slot}\"\nlock_dir = \"{folder}/locks-{slot}\"\n";
+const SEPARATE_HOSTS: &str =
+    "[node]\nhost = \"host-{slot}\"\nlock_dir = \"{folder}/locks-{slot}\"\n";
 
 /// The command line.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Line {
+pub struct FailoverArgs {
     /// How many leaders to kill, each of a fresh cluster on one host, where the others see at once that its process is gone
     #[arg(long, visible_alias = "rounds", default_value_t = 20)]
     kills: usize,
@@ -56,45 +59,46 @@ pub struct Line {
 ///
 /// # Errors
 /// When the plots cannot be written, or the nodes for the isolations do not start.
-pub async fn run(line: &Line, mut network: Option<Network>) -> Outcome<ExitCode> {
-    let timing = Timing::seconds(line.before, line.after);
-    let (mut spreads, mut failed) = (Vec::new(), 0);
-    let mut note = |name: String, rounds: Rounds<Round>| {
+pub async fn run(args: &FailoverArgs, mut network: Option<Network>) -> Outcome<ExitCode> {
+    let timing = Timing::seconds(args.before, args.after);
+    let (mut stats, mut failed) = (Vec::new(), 0);
+    let mut record = |name: String, rounds: Rounds<Round>| {
         failed += rounds.failed;
         let gaps: Vec<Duration> = rounds.passed.iter().filter_map(|round| round.gap).collect();
-        spreads.extend((!gaps.is_empty()).then(|| Spread::new(name, gaps)));
+        stats.extend((!gaps.is_empty()).then(|| GapStats::new(name, gaps)));
     };
-    for nodes in line.nodes.iter().copied() {
+    for nodes in args.nodes.iter().copied() {
         for (hosts, config, count) in
-            [("one host", "", line.kills), ("hosts of their own", APART, line.kills_apart)]
+            [("one host", "", args.kills), ("hosts of their own", SEPARATE_HOSTS, args.kills_apart)]
         {
             let name = format!("leader killed, {nodes} nodes on {hosts}");
-            let round = async |_| kill(config, nodes, line.writers, timing).await;
+            let round = async |_| kill(config, nodes, args.writers, timing).await;
             let rounds = figures::rounds(&name, count, round).await;
-            note(name, rounds);
+            record(name, rounds);
         }
         if network.is_some() {
             let name = format!("leader cut off, {nodes} nodes");
-            let plan = Plan { network: network.take(), durable: false, config: APART.into() };
+            let plan =
+                Plan { network: network.take(), durable: false, config: SEPARATE_HOSTS.into() };
             let mut group = Group::new(plan)?;
             let rounds = on_cluster(&mut group, [nodes, nodes.min(3)], async |group| {
                 let round = async |number| {
-                    let outcome = isolate(group, line, number).await;
+                    let outcome = isolate(group, args, number).await;
                     group.with_logs(outcome)
                 };
-                Ok(figures::rounds(&name, line.isolations, round).await)
+                Ok(figures::rounds(&name, args.isolations, round).await)
             });
             let rounds = rounds.await?;
-            note(name, rounds);
+            record(name, rounds);
             network = group.into_network();
         }
     }
-    spreads.iter().for_each(figures::figure);
-    if let Some(folder) = &line.output {
-        spread::write(folder, &spreads)?;
+    stats.iter().for_each(figures::figure);
+    if let Some(folder) = &args.output {
+        gap_stats::write(folder, &stats)?;
         figures::note(format!("plots are in {}", folder.display()));
     }
-    Ok(figures::exit(failed))
+    Ok(figures::exit_code(failed))
 }
 
 /// Kills the leader of three nodes on one host, under a short load.
@@ -108,7 +112,7 @@ pub async fn kill_once() -> Outcome<Round> {
 async fn kill(config: &str, nodes: usize, writers: usize, timing: Timing) -> Outcome<Round> {
     on_cluster(&mut group(config)?, [nodes, nodes.min(3)], async |group| {
         let writers = Writers::at(&group.open(), writers, 0);
-        let round = play(group, writers, timing, async |group| {
+        let round = run_round(group, writers, timing, async |group| {
             let leader = group.leader().await?;
             group.kill(leader).await.map(|()| vec![leader])
         });
@@ -118,24 +122,25 @@ async fn kill(config: &str, nodes: usize, writers: usize, timing: Timing) -> Out
     .await
 }
 
-async fn isolate(group: &mut Group, line: &Line, number: usize) -> Outcome<Round> {
-    let (slots, length) = (group.slots(), Duration::from_secs_f64(line.isolated));
-    let writers = Writers::at(&group.open(), line.writers, number * IDS);
+async fn isolate(group: &mut Group, args: &FailoverArgs, number: usize) -> Outcome<Round> {
+    let (slots, length) = (group.slots(), Duration::from_secs_f64(args.isolated));
+    let writers = Writers::at(&group.open(), args.writers, number * IDS_PER_ROUND);
     let mut second_half = Instant::now()..Instant::now();
-    let round = play(group, writers, Timing::seconds(line.before, line.after), async |group| {
-        let leader = group.leader().await?;
-        let network = group.network().ok_or_else(|| Failure::new("no network to cut"))?;
-        let begun = Instant::now();
-        network.cut(&network::isolate(leader, &slots))?;
-        sleep(length).await;
-        second_half = begun + begun.elapsed() / 2..Instant::now();
-        network.cut(&BTreeSet::new()).map(|()| vec![leader])
-    });
+    let round =
+        run_round(group, writers, Timing::seconds(args.before, args.after), async |group| {
+            let leader = group.leader().await?;
+            let network = group.network().ok_or_else(|| Failure::new("no network to cut"))?;
+            let start = Instant::now();
+            network.cut(&network::isolate(leader, &slots))?;
+            sleep(length).await;
+            second_half = start + start.elapsed() / 2..Instant::now();
+            network.cut(&BTreeSet::new()).map(|()| vec![leader])
+        });
     let round = round.await?;
-    group.settle(slots.len().min(3), SETTLE_DEADLINE).await?;
+    group.settle(slots.len().min(3), SETTLE_TIMEOUT).await?;
     for slot in slots.iter().filter(|slot| !round.victims.contains(slot)) {
         let text = || format!("n{slot} took no write in the second half of the cut");
-        ensure(wrote(&round, *slot, &second_half), text)?;
+        ensure(acked_during(&round, *slot, &second_half), text)?;
     }
     round.gap().map(|_| round)
 }

@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::voters::Shortage;
-use super::{Timing, group, on_cluster, play};
-use crate::harness::chance::Chance;
+use super::voters::VoterShortage;
+use super::{Timing, group, on_cluster, run_round};
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::{self, text};
 use crate::harness::load::{Style, Writers};
 use crate::harness::process::Group;
+use crate::harness::rng::Rng;
 
 /// The command line.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Line {
+pub struct FleetArgs {
     /// The sizes that the fleet takes on, one after the other
     #[arg(long, value_delimiter = ',', default_value = "1,3,7,20,5,1")]
     sizes: Vec<usize>,
@@ -48,27 +48,27 @@ pub struct Line {
 ///
 /// # Errors
 /// When a write is lost, a client waits too long, or too few nodes vote for too long.
-pub async fn run(line: &Line) -> Outcome {
-    let (begun, chance) = (Instant::now(), Chance::new(line.rng_seed));
-    figures::note(format!("seed {}", chance.rng_seed()));
-    let next_kill = begun + Duration::from_secs_f64(line.kill_every);
-    let mut fleet = Fleet { line, chance, begun, next_slot: 2, next_kill };
+pub async fn run(args: &FleetArgs) -> Outcome {
+    let (start, rng) = (Instant::now(), Rng::new(args.rng_seed));
+    figures::note(format!("seed {}", rng.rng_seed()));
+    let next_kill = start + Duration::from_secs_f64(args.kill_every);
+    let mut fleet = Fleet { args, rng, start, next_slot: 2, next_kill };
     on_cluster(&mut group("")?, [1, 1], async |group| {
-        let (endpoints, mut shortage) = (group.endpoints(), Shortage::default());
-        let writers = Writers::moving(Style::Roaming, line.writers, &endpoints, &mut fleet.chance);
-        let round = play(group, writers, Timing::seconds(0.0, 0.0), async |group| {
+        let (endpoints, mut shortage) = (group.endpoints(), VoterShortage::default());
+        let writers = Writers::moving(Style::Roaming, args.writers, &endpoints, &mut fleet.rng);
+        let round = run_round(group, writers, Timing::seconds(0.0, 0.0), async |group| {
             tokio::select! {
-                sized = fleet.take_sizes(group) => sized,
+                sized = fleet.run_sizes(group) => sized,
                 never = shortage.watch(&endpoints) => match never {},
             }?;
             Ok(group.slots())
         });
         let (round, longest) = (round.await?, shortage.longest);
-        figures::figure(format!("fleet {:?}: {round}", line.sizes));
+        figures::figure(format!("fleet {:?}: {round}", args.sizes));
         figures::spread("time of a client between two acknowledged writes", round.waits());
         figures::figure(format!("longest time without three live voters: {}", text(longest)));
-        round.waits_at_most(Duration::from_secs_f64(line.gap_max))?;
-        let limit = Duration::from_secs_f64(line.voters_late);
+        round.check_max_wait(Duration::from_secs_f64(args.gap_max))?;
+        let limit = Duration::from_secs_f64(args.voters_late);
         ensure(longest <= limit, || {
             format!("{longest:?} without three voters; the limit is {limit:?}")
         })
@@ -77,24 +77,24 @@ pub async fn run(line: &Line) -> Outcome {
 }
 
 struct Fleet<'a> {
-    line: &'a Line,
-    chance: Chance,
-    begun: Instant,
+    args: &'a FleetArgs,
+    rng: Rng,
+    start: Instant,
     next_slot: usize,
     next_kill: Instant,
 }
 
 impl Fleet<'_> {
-    async fn take_sizes(&mut self, group: &mut Group) -> Outcome {
-        for size in self.line.sizes.iter().copied() {
+    async fn run_sizes(&mut self, group: &mut Group) -> Outcome {
+        for size in self.args.sizes.iter().copied() {
             self.resize(group, size).await?;
-            let until = Instant::now() + Duration::from_secs_f64(self.line.hold);
+            let until = Instant::now() + Duration::from_secs_f64(self.args.hold);
             while Instant::now() < until {
                 sleep(Duration::from_millis(100)).await;
-                group.all_run()?;
+                group.ensure_running()?;
                 self.resize(group, size).await?;
             }
-            group.settle(size.min(3), Duration::from_secs_f64(self.line.voters_late)).await?;
+            group.settle(size.min(3), Duration::from_secs_f64(self.args.voters_late)).await?;
         }
         Ok(())
     }
@@ -104,22 +104,22 @@ impl Fleet<'_> {
         loop {
             self.kill_if_due(group).await?;
             let live = group.slots();
-            let count = live.len().abs_diff(size).min(self.line.at_once);
+            let count = live.len().abs_diff(size).min(self.args.at_once);
             if count == 0 {
                 return Ok(());
             } else if live.len() < size {
                 let slots: Vec<usize> = (self.next_slot..self.next_slot + count).collect();
                 self.next_slot += count;
                 group.start(&slots).await?;
-                self.note(group, &format!("started {slots:?}"));
+                self.log_event(group, &format!("started {slots:?}"));
             } else {
                 let mut slots = BTreeSet::new();
                 while slots.len() < count {
-                    slots.extend(self.chance.pick(&live));
+                    slots.extend(self.rng.pick(&live));
                 }
                 let slots = Vec::from_iter(slots);
                 group.leave(&slots).await?;
-                self.note(group, &format!("{slots:?} left"));
+                self.log_event(group, &format!("{slots:?} left"));
             }
         }
     }
@@ -130,19 +130,19 @@ impl Fleet<'_> {
             return Ok(());
         }
         // Half of the kills hit the leader, which chance would seldom choose among twenty.
-        let leader = group.look().await.leader().map(|leader| leader.slot);
-        let victim = leader.filter(|_| self.chance.below(2) == 0);
-        let Some(victim) = victim.or_else(|| self.chance.pick(&live)) else { return Ok(()) };
+        let leader = group.view().await.leader().map(|leader| leader.slot);
+        let victim = leader.filter(|_| self.rng.below(2) == 0);
+        let Some(victim) = victim.or_else(|| self.rng.pick(&live)) else { return Ok(()) };
         group.kill(victim).await?;
-        let every = Duration::from_secs_f64(self.line.kill_every);
-        self.next_kill = Instant::now() + self.chance.between(every, every + every / 3);
+        let every = Duration::from_secs_f64(self.args.kill_every);
+        self.next_kill = Instant::now() + self.rng.between(every, every + every / 3);
         let role = if leader == Some(victim) { ", the leader" } else { "" };
-        self.note(group, &format!("killed n{victim}{role}"));
+        self.log_event(group, &format!("killed n{victim}{role}"));
         Ok(())
     }
 
-    fn note(&self, group: &Group, event: &str) {
-        let (seconds, live) = (self.begun.elapsed().as_secs_f64(), group.slots().len());
+    fn log_event(&self, group: &Group, event: &str) {
+        let (seconds, live) = (self.start.elapsed().as_secs_f64(), group.slots().len());
         figures::note(format!("{seconds:7.1} s  {live:2} live  {event}"));
     }
 }

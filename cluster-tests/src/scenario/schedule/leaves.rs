@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
-use super::{IDS, SETTLE_DEADLINE, Timing, group, on_cluster, play};
+use super::{IDS_PER_ROUND, SETTLE_TIMEOUT, Timing, group, on_cluster, run_round};
 use crate::harness::failure::{Outcome, ensure};
 use crate::harness::figures::{self, quantile};
 use crate::harness::load::Writers;
 
 /// The command line.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Line {
+pub struct LeavesArgs {
     /// How many leaders leave, one after the other; a new node takes the place of each
     #[arg(long, default_value_t = 20)]
     rounds: usize,
@@ -33,34 +33,34 @@ pub struct Line {
 ///
 /// # Errors
 /// When a write is lost or fails, or the median gap is above the limit.
-pub async fn run(line: &Line) -> Outcome {
-    let (mut gaps, mut durations, voters) = (Vec::new(), Vec::new(), line.nodes.min(3));
-    on_cluster(&mut group("")?, [line.nodes, voters], async |group| {
-        for number in 1..=line.rounds {
+pub async fn run(args: &LeavesArgs) -> Outcome {
+    let (mut gaps, mut durations, voters) = (Vec::new(), Vec::new(), args.nodes.min(3));
+    on_cluster(&mut group("")?, [args.nodes, voters], async |group| {
+        for number in 1..=args.rounds {
             let (leader, mut others) = (group.leader().await?, group.open());
             others.retain(|endpoint| endpoint.slot != leader);
-            let writers = Writers::at(&others, line.writers, number * IDS);
+            let writers = Writers::at(&others, args.writers, number * IDS_PER_ROUND);
             let round =
-                play(group, writers, Timing::seconds(line.load, line.load), async |group| {
+                run_round(group, writers, Timing::seconds(args.load, args.load), async |group| {
                     durations.extend(group.leave(&[leader]).await?);
                     Ok(vec![leader])
                 });
             let round = round.await?;
-            round.has_no_errors()?;
-            let is_connected = round.records.iter().all(|record| record.cuts == 0);
+            round.check_no_errors()?;
+            let is_connected = round.records.iter().all(|record| record.disconnects == 0);
             ensure(is_connected, || "a node that stays closed a connection".to_owned())?;
             gaps.push(round.gap()?);
             figures::note(format!("leader leaves, round {number}: {round}"));
             group.start(&[leader]).await?;
-            group.settle(voters, SETTLE_DEADLINE).await?;
+            group.settle(voters, SETTLE_TIMEOUT).await?;
         }
         Ok(())
     })
     .await?;
     gaps.sort_unstable();
     let median = quantile(&gaps, 0.5).unwrap_or_default();
-    figures::spread(&format!("write gap when the leader of {} nodes leaves", line.nodes), gaps);
+    figures::spread(&format!("write gap when the leader of {} nodes leaves", args.nodes), gaps);
     figures::spread("time of a leave", durations);
-    let limit = line.median_max.map_or(Duration::MAX, Duration::from_millis);
+    let limit = args.median_max.map_or(Duration::MAX, Duration::from_millis);
     ensure(median <= limit, || format!("the median gap of {median:?} exceeds {limit:?}"))
 }

@@ -5,9 +5,9 @@
 
 pub mod failover;
 pub mod fleet;
+mod gap_stats;
 pub mod leaves;
 pub mod rolling;
-mod spread;
 pub mod survivor;
 mod voters;
 
@@ -22,9 +22,9 @@ use crate::harness::load::{self, Record, Writers};
 use crate::harness::process::{Group, Plan, wait_for};
 
 /// How long a cluster may take to have all its voters.
-const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The writers of two rounds on one cluster have ids this far apart.
-const IDS: usize = 10_000;
+const IDS_PER_ROUND: usize = 10_000;
 
 /// The times of a round.
 #[derive(Debug, Clone, Copy)]
@@ -34,13 +34,13 @@ struct Timing {
     /// How long it runs after all nodes take writes again.
     after: Duration,
     /// Writes that were acknowledged this shortly before the disturbance may be lost.
-    spared: Option<Duration>,
+    loss_window: Option<Duration>,
 }
 
 impl Timing {
     fn seconds(before: f64, after: f64) -> Self {
         let [before, after] = [before, after].map(Duration::from_secs_f64);
-        Self { before, after, spared: None }
+        Self { before, after, loss_window: None }
     }
 }
 
@@ -66,21 +66,21 @@ impl Round {
 
     /// Returns how long each writer waited from one acknowledged write to the next, or to the end.
     fn waits(&self) -> Vec<Duration> {
-        let of = |record: &Record| {
+        let waits_of = |record: &Record| {
             let next = record.times.iter().skip(1).chain([&self.ended]);
             record.times.iter().zip(next).map(|(from, to)| *to - *from).collect::<Vec<_>>()
         };
-        self.records.iter().flat_map(of).collect()
+        self.records.iter().flat_map(waits_of).collect()
     }
 
     /// Fails if a writer got an error, or no reply in time.
-    fn has_no_errors(&self) -> Outcome {
+    fn check_no_errors(&self) -> Outcome {
         let first = self.records.iter().find_map(|record| record.error.as_ref());
         first.map_or(Ok(()), |error| Err(Failure::new(format!("a write failed: {error}"))))
     }
 
     /// Fails if a writer waited longer than `limit`.
-    fn waits_at_most(&self, limit: Duration) -> Outcome {
+    fn check_max_wait(&self, limit: Duration) -> Outcome {
         let longest = self.waits().into_iter().max().unwrap_or_default();
         ensure(longest <= limit, || format!("a client waited {longest:?}; the limit is {limit:?}"))
     }
@@ -101,18 +101,18 @@ async fn on_cluster<T>(
     [nodes, voters]: [usize; 2],
     rounds: impl AsyncFnOnce(&mut Group) -> Outcome<T>,
 ) -> Outcome<T> {
-    let played = async {
+    let run = async {
         group.start(&(1..=nodes).collect::<Vec<_>>()).await?;
-        group.settle(voters, SETTLE_DEADLINE).await?;
-        wait_for("every node to know the voters", SETTLE_DEADLINE, || async {
-            let view = group.look().await;
-            let know = view.glimpses.iter().filter(|glimpse| glimpse.voters.len() == voters);
-            ensure(know.count() == nodes, || format!("{view:?}"))
+        group.settle(voters, SETTLE_TIMEOUT).await?;
+        wait_for("every node to know the voters", SETTLE_TIMEOUT, || async {
+            let view = group.view().await;
+            let informed = view.statuses.iter().filter(|node| node.voters.len() == voters);
+            ensure(informed.count() == nodes, || format!("{view:?}"))
         })
         .await?;
         rounds(group).await
     };
-    let outcome = played.await;
+    let outcome = run.await;
     group.with_logs(outcome)
 }
 
@@ -122,31 +122,31 @@ fn group(config: &str) -> Outcome<Group> {
 }
 
 /// Plays one round under the load of `writers`. `disturb` returns the nodes whose gaps do not count.
-async fn play(
+async fn run_round(
     group: &mut Group,
     writers: Writers,
     timing: Timing,
     disturb: impl AsyncFnOnce(&mut Group) -> Outcome<Vec<usize>>,
 ) -> Outcome<Round> {
-    writers.are_served().await?;
+    writers.wait_until_served().await?;
     sleep(timing.before).await;
-    let begun = Instant::now();
+    let start = Instant::now();
     let victims = disturb(group).await?;
     load::recover(&group.open()).await?;
     sleep(timing.after).await;
     let ended = Instant::now();
     let records = writers.finish().await;
-    group.all_run()?;
-    let spared = timing.spared.map(|spared| begun - spared..begun);
-    let lost = load::check(&group.open(), &records, spared).await?;
+    group.ensure_running()?;
+    let window = timing.loss_window.map(|window| start - window..start);
+    let lost = load::check(&group.open(), &records, window).await?;
     let others = group.slots().into_iter().filter(|slot| !victims.contains(slot));
-    let gaps: Option<Vec<Duration>> = others.map(|slot| load::gap(&records, slot, begun)).collect();
+    let gaps: Option<Vec<Duration>> = others.map(|slot| load::gap(&records, slot, start)).collect();
     let gap = gaps.and_then(|gaps| gaps.into_iter().max());
     Ok(Round { records, victims, gap, lost, ended })
 }
 
 /// Tells whether a write was acknowledged at this node within `time`.
-fn wrote(round: &Round, slot: usize, time: &std::ops::Range<Instant>) -> bool {
-    let here = round.records.iter().filter(|record| record.slot == slot);
-    here.flat_map(|record| &record.times).any(|at| time.contains(at))
+fn acked_during(round: &Round, slot: usize, time: &std::ops::Range<Instant>) -> bool {
+    let records = round.records.iter().filter(|record| record.slot == slot);
+    records.flat_map(|record| &record.times).any(|at| time.contains(at))
 }

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{SETTLE_DEADLINE, Timing, on_cluster, play};
-use crate::harness::chance::Chance;
+use super::{SETTLE_TIMEOUT, Timing, on_cluster, run_round};
 use crate::harness::failure::Outcome;
 use crate::harness::figures::{self, text};
 use crate::harness::load::{Style, Writers};
 use crate::harness::process::{Group, Plan};
+use crate::harness::rng::Rng;
 
 /// The command line.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Line {
+pub struct RollingArgs {
     /// How many nodes there are, each of which is restarted once
     #[arg(long, default_value_t = 5)]
     nodes: usize,
@@ -37,20 +37,19 @@ pub struct Line {
 ///
 /// # Errors
 /// When a write fails, is lost, or takes effect without a reply.
-pub async fn run(line: &Line) -> Outcome {
-    let (mut chance, voters) = (Chance::new(line.rng_seed), line.nodes.min(3));
-    figures::note(format!("seed {}", chance.rng_seed()));
-    let mut group = Group::new(Plan { durable: line.disk, ..Plan::default() })?;
-    on_cluster(&mut group, [line.nodes, voters], async |group| {
-        let writers =
-            Writers::moving(Style::Planned, line.writers, &group.endpoints(), &mut chance);
-        let round = play(group, writers, Timing::seconds(1.0, 1.0), async |group| {
+pub async fn run(args: &RollingArgs) -> Outcome {
+    let (mut rng, voters) = (Rng::new(args.rng_seed), args.nodes.min(3));
+    figures::note(format!("seed {}", rng.rng_seed()));
+    let mut group = Group::new(Plan { durable: args.disk, ..Plan::default() })?;
+    on_cluster(&mut group, [args.nodes, voters], async |group| {
+        let writers = Writers::moving(Style::Planned, args.writers, &group.endpoints(), &mut rng);
+        let round = run_round(group, writers, Timing::seconds(1.0, 1.0), async |group| {
             for slot in group.slots() {
-                let begun = Instant::now();
+                let start = Instant::now();
                 group.leave(&[slot]).await?;
                 group.start(&[slot]).await?;
-                group.settle(voters, SETTLE_DEADLINE).await?;
-                figures::note(format!("n{slot} was replaced in {}", text(begun.elapsed())));
+                group.settle(voters, SETTLE_TIMEOUT).await?;
+                figures::note(format!("n{slot} was replaced in {}", text(start.elapsed())));
                 sleep(Duration::from_millis(500)).await;
             }
             Ok(group.slots())
@@ -58,8 +57,8 @@ pub async fn run(line: &Line) -> Outcome {
         let round = round.await?;
         figures::figure(format!("rolling restart: {round}"));
         figures::spread("write delay in a rolling restart", round.waits());
-        round.has_no_errors()?;
-        round.waits_at_most(Duration::from_millis(line.delay_max))
+        round.check_no_errors()?;
+        round.check_max_wait(Duration::from_millis(args.delay_max))
     })
     .await
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Round, Timing, group, on_cluster, play, wrote};
+use super::{Round, Timing, acked_during, group, on_cluster, run_round};
 use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
@@ -15,13 +15,13 @@ use crate::harness::load::Writers;
 use crate::harness::process::{Group, Signal, status, wait_for};
 
 /// Writes that were acknowledged this shortly before three of five died may have reached only the dead.
-const LAST_MOMENT: Duration = Duration::from_millis(200);
+const LOSS_WINDOW: Duration = Duration::from_millis(200);
 /// How long a process is stopped, and after how much of that the other must take writes: twice the session timeout.
-const STALL: [Duration; 2] = [Duration::from_secs(6), Duration::from_secs(4)];
+const STALL_TIMES: [Duration; 2] = [Duration::from_secs(6), Duration::from_secs(4)];
 
 /// The command line.
 #[derive(Debug, clap::Args)]
-pub struct Line {
+pub struct SurvivorArgs {
     /// How many times one of two processes is killed, the leader and the follower in turn
     #[arg(long, default_value_t = 20)]
     rounds: usize,
@@ -37,18 +37,20 @@ pub struct Line {
 }
 
 /// Plays all rounds. Every second one hits the leader.
-pub async fn run(line: &Line) -> ExitCode {
+pub async fn run(args: &SurvivorArgs) -> ExitCode {
     let mut failed = 0;
     for (name, nodes, count) in
-        [("one of two killed", 2, line.rounds), ("three of five killed", 5, line.fives)]
+        [("one of two killed", 2, args.rounds), ("three of five killed", 5, args.fives)]
     {
         let rounds =
-            figures::rounds(name, count, async |at| kill(nodes, line.writers, at).await).await;
+            figures::rounds(name, count, async |at| kill(nodes, args.writers, at).await).await;
         rounds.figure(&format!("write gap with {name}"), |round| round.gap);
         failed += rounds.failed;
     }
-    let stalls = async |number| stop(line.writers, number).await;
-    figures::exit(failed + figures::rounds("one of two stopped", line.stalls, stalls).await.failed)
+    let stalls = async |number| stop(args.writers, number).await;
+    figures::exit_code(
+        failed + figures::rounds("one of two stopped", args.stalls, stalls).await.failed,
+    )
 }
 
 async fn kill(nodes: usize, writers: usize, number: usize) -> Outcome<Round> {
@@ -59,11 +61,11 @@ async fn kill(nodes: usize, writers: usize, number: usize) -> Outcome<Round> {
             (0..nodes.div_ceil(2)).map(|at| (first + at) % nodes + 1).collect();
         let before = epoch(&group.open()).await?;
         let writers = Writers::at(&group.open(), writers, 0);
-        let spared = (nodes == 5).then_some(LAST_MOMENT);
-        let timing = Timing { spared, ..Timing::seconds(1.0, 1.0) };
+        let loss_window = (nodes == 5).then_some(LOSS_WINDOW);
+        let timing = Timing { loss_window, ..Timing::seconds(1.0, 1.0) };
         let kill =
             async |group: &mut Group| group.kill_all(&victims).await.map(|()| victims.clone());
-        let round = play(group, writers, timing, kill).await?;
+        let round = run_round(group, writers, timing, kill).await?;
         let after = epoch(&group.open()).await?;
         ensure(after > before, || format!("epoch {before} became {after}")).map(|()| round)
     })
@@ -78,17 +80,17 @@ async fn stop(writers: usize, number: usize) -> Outcome<Round> {
         let before = epoch(&group.open()).await?;
         let writers = Writers::at(&group.open(), writers, 0);
         let (mut during, mut alone) = (0, Instant::now()..Instant::now());
-        let round = play(group, writers, Timing::seconds(1.0, 1.0), async |group| {
+        let round = run_round(group, writers, Timing::seconds(1.0, 1.0), async |group| {
             group.signal(victim, Signal::Stop)?;
             let stopped = Instant::now();
-            sleep(STALL[0]).await;
+            sleep(STALL_TIMES[0]).await;
             during = epoch(&other).await?;
-            alone = stopped + STALL[1]..Instant::now();
+            alone = stopped + STALL_TIMES[1]..Instant::now();
             group.signal(victim, Signal::Cont).map(|()| vec![victim])
         });
         let round = round.await?;
         let text = || "no write was acknowledged while one of two was stopped".to_owned();
-        ensure(wrote(&round, 3 - victim, &alone), text)?;
+        ensure(acked_during(&round, 3 - victim, &alone), text)?;
         let after = epoch(&group.open()).await?;
         let text =
             || format!("epoch {before} became {during} during the stop and {after} after it");
@@ -100,15 +102,15 @@ async fn stop(writers: usize, number: usize) -> Outcome<Round> {
 /// Returns the epoch of these nodes, once they agree on it and on their incarnation.
 async fn epoch(endpoints: &[Endpoint]) -> Outcome<u64> {
     wait_for("one epoch", Duration::from_secs(10), || async {
-        let mut found = Vec::new();
+        let mut reports = Vec::new();
         for endpoint in endpoints {
             let cluster = &status(endpoint.http).await?["cluster"];
-            found.push((cluster["epoch"].as_u64(), cluster["formation"].clone()));
+            reports.push((cluster["epoch"].as_u64(), cluster["formation"].clone()));
         }
-        found.dedup();
-        match &found[..] {
+        reports.dedup();
+        match &reports[..] {
             [(Some(epoch), _)] => Ok(*epoch),
-            _ => Err(Failure::new(format!("the nodes report {found:?}"))),
+            _ => Err(Failure::new(format!("the nodes report {reports:?}"))),
         }
     })
     .await

@@ -9,28 +9,28 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::endpoint::Endpoint;
-use crate::harness::process::look;
+use crate::harness::process::fetch_view;
 
 /// The times without three live voters.
 #[derive(Debug, Default)]
-pub(super) struct Shortage {
+pub(super) struct VoterShortage {
     pub(super) longest: Duration,
     since: Option<Instant>,
 }
 
-impl Shortage {
+impl VoterShortage {
     /// Asks the nodes five times a second, for ever.
     pub(super) async fn watch(&mut self, endpoints: &watch::Receiver<Vec<Endpoint>>) -> Infallible {
         loop {
             let live = endpoints.borrow().clone();
-            let voters = look(&live).await.voters(&live);
-            self.note(Instant::now(), live.len(), voters);
+            let voters = fetch_view(&live).await.voters(&live);
+            self.record(Instant::now(), live.len(), voters);
             sleep(Duration::from_millis(200)).await;
         }
     }
 
     /// `voters` is how many vote and how many of those live.
-    fn note(&mut self, now: Instant, live: usize, voters: Option<(usize, usize)>) {
+    fn record(&mut self, now: Instant, live: usize, voters: Option<(usize, usize)>) {
         if live < 3 || voters == Some((3, 3)) {
             self.since = None;
         } else {
@@ -44,8 +44,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_time_in_which_three_live_and_others_vote_counts() {
-        let (mut shortage, start) = (Shortage::default(), Instant::now());
+    fn shortage_counts_only_with_three_or_more_live_nodes() {
+        let (mut shortage, start) = (VoterShortage::default(), Instant::now());
         for (second, live, voters) in [
             (0, 1, Some((1, 1))),
             (1, 3, Some((1, 1))),
@@ -56,7 +56,7 @@ mod tests {
             (30, 2, Some((3, 2))),
             (90, 2, Some((2, 2))),
         ] {
-            shortage.note(start + Duration::from_secs(second), live, voters);
+            shortage.record(start + Duration::from_secs(second), live, voters);
         }
         assert_eq!(shortage.longest, Duration::from_secs(4));
     }

@@ -10,26 +10,26 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::{CHANNEL, Line};
+use super::{CHANNEL, SlowArgs};
 use crate::harness::client::{Client, encode};
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::heard::{Heard, hear, subscribe};
 use crate::harness::process::{Cluster, Node, resident};
-use crate::harness::whole::Whole;
+use crate::harness::pushes::{PubSubEvent, next_event, subscribe};
+use crate::harness::sequence::SequenceCheck;
 
 /// How many PUBLISH go into one write.
 const BATCH: usize = 64;
 /// How long anything may take.
-const DEADLINE: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two looks at the memory.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The load under way.
 #[derive(Debug)]
 pub(super) struct Load {
     shared: Arc<Shared>,
     publisher: JoinHandle<()>,
-    readers: Vec<JoinHandle<Outcome<Whole>>>,
+    readers: Vec<JoinHandle<Outcome<SequenceCheck>>>,
 }
 
 #[derive(Debug, Default)]
@@ -39,49 +39,50 @@ struct Shared {
     delivered: Arc<AtomicU64>,
     is_over: AtomicBool,
     /// Why a client ended early.
-    broken: Mutex<Option<Failure>>,
+    first_failure: Mutex<Option<Failure>>,
 }
 
 impl Shared {
     /// Keeps the first failure for the one who measures.
-    fn note<T>(&self, who: &str, outcome: Outcome<T>) -> Outcome<T> {
+    fn record<T>(&self, label: &str, outcome: Outcome<T>) -> Outcome<T> {
         outcome.map_err(|failure| {
-            let failure = failure.during(who);
-            if let Ok(mut broken) = self.broken.lock() {
-                broken.get_or_insert_with(|| failure.clone());
+            let failure = failure.during(label);
+            if let Ok(mut first_failure) = self.first_failure.lock() {
+                first_failure.get_or_insert_with(|| failure.clone());
             }
             failure
         })
     }
 
     fn check(&self) -> Outcome {
-        let broken = self.broken.lock().ok().and_then(|broken| broken.clone());
-        broken.map_or(Ok(()), Err)
+        let first_failure =
+            self.first_failure.lock().ok().and_then(|first_failure| first_failure.clone());
+        first_failure.map_or(Ok(()), Err)
     }
 }
 
 impl Load {
     /// Starts the publisher at the first node and readers at all of them.
-    pub(super) async fn start(cluster: &Cluster, line: &Line) -> Outcome<Self> {
+    pub(super) async fn start(cluster: &Cluster, args: &SlowArgs) -> Outcome<Self> {
         let shared = Arc::new(Shared::default());
         let mut readers = Vec::new();
-        for node in cluster.nodes.iter().cycle().take(line.readers) {
+        for node in cluster.nodes.iter().cycle().take(args.readers) {
             let mut client = open(node).await?;
             subscribe(&mut client, CHANNEL, drop).await?;
-            let (shared, who) = (Arc::clone(&shared), format!("a reader at {}", node.resp));
+            let (shared, label) = (Arc::clone(&shared), format!("a reader at {}", node.resp));
             readers.push(tokio::spawn(async move {
-                let whole = read(client, &shared).await;
-                shared.note(&who, whole)
+                let check = read(client, &shared).await;
+                shared.record(&label, check)
             }));
         }
         let first = cluster.nodes.first().ok_or_else(|| Failure::new("no node"))?;
         let client = open(first).await?;
-        let (window, size) = (line.window, line.size);
-        let own = Arc::clone(&shared);
+        let (window, size) = (args.window, args.size);
+        let task_shared = Arc::clone(&shared);
         let publisher = tokio::spawn(async move {
-            let published = publish(client, window, size, &own).await;
+            let published = publish(client, window, size, &task_shared).await;
             // The measuring task finds a failure in the shared state.
-            drop(own.note("the publisher", published));
+            drop(task_shared.record("the publisher", published));
         });
         Ok(Self { shared, publisher, readers })
     }
@@ -97,19 +98,19 @@ impl Load {
     }
 
     /// Lets the load run until it is even.
-    pub(super) async fn warm(&self, time: Duration) -> Outcome {
+    pub(super) async fn warm_up(&self, time: Duration) -> Outcome {
         self.rate(time).await.map(drop)
     }
 
     /// Measures how many messages a second reach all readers together.
     pub(super) async fn rate(&self, time: Duration) -> Outcome<f64> {
-        let (begun, before) = (Instant::now(), self.delivered());
+        let (start, before) = (Instant::now(), self.delivered());
         sleep(time).await;
         let count = self.delivered() - before;
         self.shared.check()?;
         #[expect(clippy::cast_precision_loss, reason = "some millions")]
         let count = count as f64;
-        Ok(count / begun.elapsed().as_secs_f64())
+        Ok(count / start.elapsed().as_secs_f64())
     }
 
     fn delivered(&self) -> u64 {
@@ -117,18 +118,18 @@ impl Load {
     }
 
     /// Stops, and fails if a reader has missed anything.
-    pub(super) async fn end(self, name: &str) -> Outcome {
+    pub(super) async fn finish(self, name: &str) -> Outcome {
         self.shared.is_over.store(true, Ordering::Release);
-        let broke = |error| Failure::new(format!("a client of the load broke: {error}"));
-        self.publisher.await.map_err(broke)?;
+        let join_failure = |error| Failure::new(format!("a client of the load broke: {error}"));
+        self.publisher.await.map_err(join_failure)?;
         self.shared.check()?;
         let mut count = 0;
-        for (place, reader) in self.readers.into_iter().enumerate() {
-            let whole = reader.await.map_err(broke)??;
-            if let Some(text) = whole.broken.first() {
-                return Err(Failure::new(format!("reader {place}: {text}")));
+        for (index, reader) in self.readers.into_iter().enumerate() {
+            let check = reader.await.map_err(join_failure)??;
+            if let Some(text) = check.violations.first() {
+                return Err(Failure::new(format!("reader {index}: {text}")));
             }
-            count += whole.received;
+            count += check.received;
         }
         crate::harness::figures::note(format!(
             "{name}: {count} messages were read, none is missing"
@@ -145,11 +146,11 @@ async fn open(node: &Node) -> Outcome<Client> {
 
 /// Keeps a window of messages under way until the end.
 async fn publish(mut client: Client, window: usize, size: usize, shared: &Shared) -> Outcome {
-    let mut owed = 0_usize;
+    let mut in_flight = 0_usize;
     let mut is_over = false;
-    while !is_over || owed > 0 {
+    while !is_over || in_flight > 0 {
         is_over = shared.is_over.load(Ordering::Acquire);
-        while !is_over && owed + BATCH <= window.max(BATCH) {
+        while !is_over && in_flight + BATCH <= window.max(BATCH) {
             let first = shared.sent.fetch_add(BATCH as u64, Ordering::AcqRel) + 1;
             let mut batch = Vec::new();
             for number in first..first + BATCH as u64 {
@@ -157,42 +158,42 @@ async fn publish(mut client: Client, window: usize, size: usize, shared: &Shared
                 batch.extend(encode(&[b"PUBLISH", CHANNEL, payload.as_bytes()]));
             }
             client.send(&batch).await?;
-            owed += BATCH;
+            in_flight += BATCH;
         }
-        if owed > 0 {
-            let heard = hear(&mut client, DEADLINE).await?;
-            if !matches!(&heard, Heard::Reply(reply) if reply.integer().is_some()) {
-                return Err(Failure::new(format!("PUBLISH gave {heard:?}")));
+        if in_flight > 0 {
+            let event = next_event(&mut client, REPLY_TIMEOUT).await?;
+            if !matches!(&event, PubSubEvent::Reply(reply) if reply.integer().is_some()) {
+                return Err(Failure::new(format!("PUBLISH gave {event:?}")));
             }
-            owed -= 1;
+            in_flight -= 1;
         }
     }
     Ok(())
 }
 
-async fn read(mut client: Client, shared: &Shared) -> Outcome<Whole> {
-    let mut whole = Whole::default();
-    let mut last_heard = Instant::now();
+async fn read(mut client: Client, shared: &Shared) -> Outcome<SequenceCheck> {
+    let mut check = SequenceCheck::default();
+    let mut last_received = Instant::now();
     loop {
-        match hear(&mut client, LOOK).await? {
-            Heard::Message { payload, .. } => {
-                whole.received(number_of(&payload)?);
+        match next_event(&mut client, POLL_INTERVAL).await? {
+            PubSubEvent::Message { payload, .. } => {
+                check.received(number_of(&payload)?);
                 shared.delivered.fetch_add(1, Ordering::Relaxed);
-                last_heard = Instant::now();
+                last_received = Instant::now();
             }
-            Heard::Lost(loss) => whole.broken.push(loss.to_string()),
-            Heard::Closed => return Err(Failure::new("a reader was cut off")),
-            Heard::Nothing => {
+            PubSubEvent::Lost(loss) => check.violations.push(loss.to_string()),
+            PubSubEvent::Closed => return Err(Failure::new("a reader was cut off")),
+            PubSubEvent::Nothing => {
                 let published = shared.sent.load(Ordering::Acquire);
-                let is_late = last_heard.elapsed() > DEADLINE;
+                let is_late = last_received.elapsed() > REPLY_TIMEOUT;
                 if shared.is_over.load(Ordering::Acquire)
-                    && (whole.last() == Some(published) || is_late)
+                    && (check.last() == Some(published) || is_late)
                 {
-                    whole.end(published);
-                    return Ok(whole);
+                    check.end(published);
+                    return Ok(check);
                 }
             }
-            Heard::Confirmed { .. } | Heard::Reply(_) => {}
+            PubSubEvent::Confirmed { .. } | PubSubEvent::Reply(_) => {}
         }
     }
 }
@@ -213,7 +214,7 @@ pub(super) struct Memory {
 
 /// Looks at the memory of a process until it is ended.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct MemoryWatch {
     pid: u32,
     before: u64,
     stop: Arc<AtomicBool>,
@@ -221,7 +222,7 @@ pub(super) struct Watch {
 }
 
 /// Begins to look at the memory of `pid`.
-pub(super) fn watch(pid: u32) -> Outcome<Watch> {
+pub(super) fn watch_memory(pid: u32) -> Outcome<MemoryWatch> {
     let before = resident(pid)?;
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
@@ -229,15 +230,15 @@ pub(super) fn watch(pid: u32) -> Outcome<Watch> {
         let mut peak = before;
         while !stopped.load(Ordering::Acquire) {
             peak = peak.max(resident(pid).unwrap_or_default());
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         peak
     });
-    Ok(Watch { pid, before, stop, task })
+    Ok(MemoryWatch { pid, before, stop, task })
 }
 
-impl Watch {
-    pub(super) async fn end(self) -> Outcome<Memory> {
+impl MemoryWatch {
+    pub(super) async fn finish(self) -> Outcome<Memory> {
         self.stop.store(true, Ordering::Release);
         let peak = self.task.await.map_err(|error| Failure::new(error.to_string()))?;
         Ok(Memory { before: self.before, peak, after: resident(self.pid)? })

@@ -13,27 +13,27 @@ use tokio::time::{Instant, sleep};
 
 use crate::check::history::{self, Answer, Call, Recorder};
 use crate::check::{self, Rules};
-use crate::harness::chance::Chance;
 use crate::harness::client::Client;
-use crate::harness::endpoint::{Effect, Endpoint, another, attempt};
+use crate::harness::endpoint::{Effect, Endpoint, attempt, pick_other};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::wait_for;
 use crate::harness::reply::Reply;
+use crate::harness::rng::Rng;
 
 const CLIENTS: u32 = 6;
 /// How many registers there are, and how many counters.
 const KEYS: usize = 4;
 /// How long each client waits between two commands, which keeps the history small enough to check.
-const PAUSE: Duration = Duration::from_millis(5);
+const COMMAND_INTERVAL: Duration = Duration::from_millis(5);
 /// How many commands are answered between two steps of a run.
-const BETWEEN_STEPS: u64 = 300;
+const REPLIES_PER_STEP: u64 = 300;
 
 #[derive(Debug)]
 struct Shared {
     recorder: Recorder,
-    began: Instant,
+    start: Instant,
     /// Gives each write its own value.
-    written: AtomicU64,
+    next_value: AtomicU64,
     answered: AtomicU64,
     is_paused: AtomicBool,
 }
@@ -47,29 +47,29 @@ pub(super) struct Load {
 
 impl Load {
     pub(super) fn new() -> Self {
-        let (written, answered, is_paused) = Default::default();
-        let (recorder, began) = (Recorder::new(), Instant::now());
-        let shared = Arc::new(Shared { recorder, began, written, answered, is_paused });
+        let (next_value, answered, is_paused) = Default::default();
+        let (recorder, start) = (Recorder::new(), Instant::now());
+        let shared = Arc::new(Shared { recorder, start, next_value, answered, is_paused });
         Self { shared, clients: JoinSet::new() }
     }
 
-    pub(super) fn resume(&mut self, nodes: &watch::Receiver<Vec<Endpoint>>, chance: &mut Chance) {
+    pub(super) fn resume(&mut self, nodes: &watch::Receiver<Vec<Endpoint>>, rng: &mut Rng) {
         self.shared.is_paused.store(false, Ordering::Relaxed);
         for id in 1..=CLIENTS {
-            self.clients.spawn(work(Arc::clone(&self.shared), id, nodes.clone(), chance.branch()));
+            self.clients.spawn(run_client(Arc::clone(&self.shared), id, nodes.clone(), rng.fork()));
         }
     }
 
     /// Waits until some more commands are answered. Fails if a client has.
-    pub(super) async fn go_on(&mut self) -> Outcome {
+    pub(super) async fn await_progress(&mut self) -> Outcome {
         let answered = || self.shared.answered.load(Ordering::Relaxed);
-        let goal = answered() + BETWEEN_STEPS;
+        let goal = answered() + REPLIES_PER_STEP;
         let reached = wait_for("replies", Duration::from_secs(60), || async {
             (answered() >= goal).then_some(()).ok_or_else(|| Failure::new("too few"))
         });
         tokio::select! {
             biased;
-            Some(ended) = self.clients.join_next() => ended.map_err(broke)?,
+            Some(ended) = self.clients.join_next() => ended.map_err(join_failure)?,
             reached = reached => reached,
         }
     }
@@ -78,7 +78,7 @@ impl Load {
     pub(super) async fn pause(&mut self) -> Outcome {
         self.shared.is_paused.store(true, Ordering::Relaxed);
         while let Some(ended) = self.clients.join_next().await {
-            ended.map_err(broke)??;
+            ended.map_err(join_failure)??;
         }
         Ok(())
     }
@@ -97,7 +97,7 @@ impl Load {
     }
 
     /// Judges the history; gives how many commands were answered.
-    pub(super) fn judge(&self) -> Outcome<u64> {
+    pub(super) fn check_history(&self) -> Outcome<u64> {
         let verdict = check::check(&self.shared.recorder.lines(), &Rules::default());
         if !verdict.passed() {
             return Err(Failure::new(verdict.to_string()));
@@ -106,35 +106,35 @@ impl Load {
     }
 }
 
-fn broke(error: tokio::task::JoinError) -> Failure {
+fn join_failure(error: tokio::task::JoinError) -> Failure {
     Failure::new(format!("a client broke: {error}"))
 }
 
-async fn work(
+async fn run_client(
     shared: Arc<Shared>,
     id: u32,
     nodes: watch::Receiver<Vec<Endpoint>>,
-    mut chance: Chance,
+    mut rng: Rng,
 ) -> Outcome {
     let is_paused = || shared.is_paused.load(Ordering::Relaxed);
     while !is_paused() {
-        sleep(PAUSE).await;
-        let node = another(&nodes.borrow(), None, &mut chance);
+        sleep(COMMAND_INTERVAL).await;
+        let node = pick_other(&nodes.borrow(), None, &mut rng);
         let Some(node) = node else { continue };
         let Ok(mut client) = node.open().await else { continue };
         // Then another node, so that new ones get clients too.
         for _ in 0..50 {
-            let call = match chance.below(4) {
+            let call = match rng.below(4) {
                 0 => Call::Read,
                 1 => Call::Count,
                 2 => Call::Increment(1),
-                _ => Call::Write(shared.written.fetch_add(1, Ordering::Relaxed)),
+                _ => Call::Write(shared.next_value.fetch_add(1, Ordering::Relaxed)),
             };
-            let key = chance.below(KEYS);
+            let key = rng.below(KEYS);
             if is_paused() || !shared.perform(&mut client, (id, &node), key, call).await? {
                 break;
             }
-            sleep(PAUSE).await;
+            sleep(COMMAND_INTERVAL).await;
         }
     }
     Ok(())
@@ -142,7 +142,7 @@ async fn work(
 
 impl Shared {
     fn now(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// Does one command and records it. Tells whether the connection is still open.
@@ -169,7 +169,7 @@ impl Shared {
         let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
         let reply = match attempt(client, &words).await {
             Effect::Done(reply) => reply,
-            Effect::Cut => {
+            Effect::Closed => {
                 pending.complete(history::Outcome::Failed("not read".to_owned()), None, self.now());
                 return Ok(false);
             }

@@ -11,13 +11,13 @@ use std::time::Duration;
 use serde_json::Value;
 
 use self::load::Load;
-use crate::harness::chance::Chance;
 use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures::figure;
 use crate::harness::process::status;
 use crate::harness::process::{Group, Plan, wait_for};
+use crate::harness::rng::Rng;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Three voters and an observer.
 const SLOTS: [usize; 4] = [1, 2, 3, 4];
 const NEW_COMMAND: &str = "QUORATE.SET key_max 32KiB";
@@ -32,7 +32,7 @@ enum Kind {
 
 /// The command line.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Line {
+pub struct UpgradeArgs {
     /// The program of the last release
     #[arg(long, value_name = "PROGRAM")]
     from: PathBuf,
@@ -50,14 +50,13 @@ pub struct Line {
 ///
 /// # Errors
 /// When a command fails, a write is lost, or a step does not end as it must.
-pub async fn run(line: &Line) -> Outcome {
-    for kind in line.only.iter().copied() {
+pub async fn run(args: &UpgradeArgs) -> Outcome {
+    for kind in args.only.iter().copied() {
         let group = Group::new(Plan { durable: kind == Kind::DataFolders, ..Plan::default() })?;
-        let (released, chance) = (line.from.canonicalize()?, Chance::new(None));
-        let mut fleet =
-            Fleet { kind, group, released, released_level: 0, chance, load: Load::new() };
-        let played = fleet.all_steps().await.map_err(|it| it.during(format!("{kind:?}")));
-        let count = fleet.group.with_logs(played)?;
+        let (released, rng) = (args.from.canonicalize()?, Rng::new(None));
+        let mut fleet = Fleet { kind, group, released, released_level: 0, rng, load: Load::new() };
+        let result = fleet.all_steps().await.map_err(|it| it.during(format!("{kind:?}")));
+        let count = fleet.group.with_logs(result)?;
         figure(format!("upgrade of {kind:?}: {count} commands, none failed, linearizable"));
     }
     Ok(())
@@ -69,7 +68,7 @@ struct Fleet {
     released: PathBuf,
     /// The feature level of a cluster that the released program has started.
     released_level: u64,
-    chance: Chance,
+    rng: Rng,
     load: Load,
 }
 
@@ -82,12 +81,12 @@ enum Program {
 impl Fleet {
     async fn all_steps(&mut self) -> Outcome<u64> {
         if self.kind == Kind::OneMachine {
-            self.group.meet();
+            self.group.use_rendezvous();
         }
         self.start_all(Program::Old).await?;
         // A new cluster rises by itself, but not at once. Release 0.2.0 has no such command.
-        wait_for("the level of the release", PATIENCE, || async {
-            let reply = self.ask(1, "QUORATE.UPGRADE").await?;
+        wait_for("the level of the release", STEP_TIMEOUT, || async {
+            let reply = self.call(1, "QUORATE.UPGRADE").await?;
             ensure(reply.contains("unknown command") || self.level().await? > 2, || reply.clone())
         })
         .await?;
@@ -108,7 +107,9 @@ impl Fleet {
         self.expect_status("/cluster/level", &self.released_level.into()).await?;
         self.reconfigure().await.map_err(|it| it.during("changes of settings"))?;
         if self.level().await? > self.released_level {
-            self.go_back_too_late().await.map_err(|it| it.during("the rollback after the rise"))?;
+            self.try_late_rollback()
+                .await
+                .map_err(|it| it.during("the rollback after the rise"))?;
         } else {
             ensure(self.released_level > 2, || {
                 "shared settings did not raise the level".to_owned()
@@ -118,21 +119,21 @@ impl Fleet {
         }
         self.load.pause().await?;
         self.load.read_all(&self.group.open()).await?;
-        self.load.judge()
+        self.load.check_history()
     }
 
-    fn choose(&mut self, slot: usize, program: Program) {
+    fn set_program(&mut self, slot: usize, program: Program) {
         let old = (self.released.clone(), "serve".to_owned());
-        self.group.own(slot).program = (program == Program::Old).then_some(old);
+        self.group.overrides_mut(slot).program = (program == Program::Old).then_some(old);
     }
 
     async fn start_all(&mut self, program: Program) -> Outcome {
-        SLOTS.into_iter().for_each(|slot| self.choose(slot, program));
+        SLOTS.into_iter().for_each(|slot| self.set_program(slot, program));
         self.group.start(&SLOTS).await?;
-        self.group.settle(3, PATIENCE).await?;
+        self.group.settle(3, STEP_TIMEOUT).await?;
         self.load.read_all(&self.group.open()).await?;
-        self.load.resume(&self.group.endpoints(), &mut self.chance);
-        self.load.go_on().await
+        self.load.resume(&self.group.endpoints(), &mut self.rng);
+        self.load.await_progress().await
     }
 
     async fn stop_all(&mut self, is_kill: bool) -> Outcome {
@@ -145,10 +146,10 @@ impl Fleet {
 
     async fn replace(&mut self, slot: usize, program: Program) -> Outcome {
         self.group.leave(&[slot]).await?;
-        self.choose(slot, program);
+        self.set_program(slot, program);
         self.group.start(&[slot]).await?;
-        self.group.settle(3, PATIENCE).await?;
-        self.load.go_on().await
+        self.group.settle(3, STEP_TIMEOUT).await?;
+        self.load.await_progress().await
     }
 
     /// Replaces each node. Beside release 0.2.0, each new node must refuse a command of level 3 and name an old node.
@@ -161,11 +162,11 @@ impl Fleet {
             let is_new = |other: &usize| (*other <= slot) == (program == Program::New);
             let Some(old) = SLOTS.into_iter().find(|other| !is_new(other)) else { continue };
             for new in SLOTS.into_iter().filter(is_new) {
-                let words = format!("n{old} is too old (quorate 0.2.0)");
+                let expected = format!("n{old} is too old (quorate 0.2.0)");
                 // A refusal is remembered for a second.
-                wait_for(&words, PATIENCE, || async {
-                    let reply = self.ask(new, NEW_COMMAND).await?;
-                    ensure(reply.contains(&words), || format!("n{new} answered {reply}"))
+                wait_for(&expected, STEP_TIMEOUT, || async {
+                    let reply = self.call(new, NEW_COMMAND).await?;
+                    ensure(reply.contains(&expected), || format!("n{new} answered {reply}"))
                 })
                 .await?;
             }
@@ -173,7 +174,7 @@ impl Fleet {
         Ok(())
     }
 
-    async fn ask(&self, slot: usize, line: &str) -> Outcome<String> {
+    async fn call(&self, slot: usize, line: &str) -> Outcome<String> {
         let node = self.group.open().into_iter().find(|node| node.slot == slot);
         let mut client = node.ok_or_else(|| Failure::new("no such node"))?.open().await?;
         Ok(client.ask(line).await?.to_string())
@@ -183,8 +184,9 @@ impl Fleet {
     async fn level(&self) -> Outcome<u64> {
         let mut level = 2;
         for node in self.group.open() {
-            let shown = status(node.http).await?.pointer("/cluster/level").and_then(Value::as_u64);
-            level = level.max(shown.unwrap_or_default());
+            let reported =
+                status(node.http).await?.pointer("/cluster/level").and_then(Value::as_u64);
+            level = level.max(reported.unwrap_or_default());
         }
         Ok(level)
     }
@@ -192,9 +194,9 @@ impl Fleet {
     /// Waits until each node shows a value in its status.
     async fn expect_status(&self, pointer: &str, value: &Value) -> Outcome {
         for node in self.group.open() {
-            wait_for(pointer, PATIENCE, || async {
-                let found = status(node.http).await?.pointer(pointer).cloned();
-                ensure(found.as_ref() == Some(value), || format!("n{} has {found:?}", node.slot))
+            wait_for(pointer, STEP_TIMEOUT, || async {
+                let actual = status(node.http).await?.pointer(pointer).cloned();
+                ensure(actual.as_ref() == Some(value), || format!("n{} has {actual:?}", node.slot))
             })
             .await?;
         }
@@ -211,16 +213,16 @@ impl Fleet {
             ("voters_target", "3", 3),
         ] {
             let line = format!("QUORATE.SET {name} {}", value.replace(' ', ""));
-            wait_for(&line, PATIENCE, || async {
-                let reply = self.ask(2, &line).await?;
+            wait_for(&line, STEP_TIMEOUT, || async {
+                let reply = self.call(2, &line).await?;
                 ensure(reply == "OK", || reply.clone())
             })
             .await?;
             self.expect_status(&format!("/cluster/settings/{name}"), &value.into()).await?;
-            self.group.settle(voters, PATIENCE).await?;
-            self.load.go_on().await?;
+            self.group.settle(voters, STEP_TIMEOUT).await?;
+            self.load.await_progress().await?;
         }
-        let reply = self.ask(4, "SETRANGE large 1048576 x").await?;
+        let reply = self.call(4, "SETRANGE large 1048576 x").await?;
         ensure(reply.contains("limit 1048576"), || reply.clone())?;
         self.group.configure("[cluster]\nheartbeat_interval = \"80ms\"\n");
         for slot in SLOTS {
@@ -229,22 +231,22 @@ impl Fleet {
         }
         self.expect_status("/cluster/settings/heartbeat_interval", &"80ms".into()).await?;
         self.expect_status("/cluster/settings/value_max", &"1.0 MiB".into()).await?;
-        self.load.go_on().await
+        self.load.await_progress().await
     }
 
     /// After the rise, the old program must say why it cannot serve, and must lose nothing.
-    async fn go_back_too_late(&mut self) -> Outcome {
+    async fn try_late_rollback(&mut self) -> Outcome {
         self.group.leave(&[4]).await?;
-        self.choose(4, Program::Old);
+        self.set_program(4, Program::Old);
         let unknown = "that this version does not know";
         let durable = self.kind == Kind::DataFolders;
         self.group.expect_refusal(4, if durable { unknown } else { "n4 is too old" }).await?;
-        self.load.go_on().await?;
-        self.choose(4, Program::New);
+        self.load.await_progress().await?;
+        self.set_program(4, Program::New);
         self.group.start(&[4]).await?;
         if self.kind == Kind::OneMachine {
             self.stop_all(true).await?;
-            self.choose(1, Program::Old);
+            self.set_program(1, Program::Old);
             self.group.expect_refusal(1, "cannot be loaded").await?;
             self.start_all(Program::New).await?;
         }

@@ -31,7 +31,7 @@ pub(super) struct Machine {
     /// How many machines have been here. It is part of the host name.
     pub(super) generation: u8,
     /// The generation that had its IP address first.
-    network: u8,
+    ip_generation: u8,
     boot: u64,
     /// Whether its processes are meant to run.
     pub(super) is_on: bool,
@@ -41,7 +41,7 @@ pub(super) struct Machine {
 #[derive(Debug)]
 struct Record {
     ip: IpAddr,
-    shown: Range<Duration>,
+    visible: Range<Duration>,
 }
 
 /// The name of the fleet.
@@ -50,7 +50,7 @@ pub(super) struct Dns {
     records: Vec<Record>,
     answer: Arc<Mutex<Vec<SocketAddr>>>,
     /// When the name shows the last change.
-    pub(super) settled: Duration,
+    pub(super) settled_at: Duration,
 }
 
 impl Dns {
@@ -59,21 +59,21 @@ impl Dns {
         self.answer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn open(&mut self, ip: IpAddr) -> Option<&mut Record> {
-        self.records.iter_mut().find(|it| it.ip == ip && it.shown.end == Duration::MAX)
+    fn current_record(&mut self, ip: IpAddr) -> Option<&mut Record> {
+        self.records.iter_mut().find(|it| it.ip == ip && it.visible.end == Duration::MAX)
     }
 
     fn add(&mut self, ip: IpAddr, at: Duration) {
-        if self.open(ip).is_none() {
-            self.records.push(Record { ip, shown: at..Duration::MAX });
-            self.settled = at;
+        if self.current_record(ip).is_none() {
+            self.records.push(Record { ip, visible: at..Duration::MAX });
+            self.settled_at = at;
         }
     }
 
     fn remove(&mut self, ip: IpAddr, at: Duration) {
-        if let Some(record) = self.open(ip) {
-            record.shown.end = at;
-            self.settled = at;
+        if let Some(record) = self.current_record(ip) {
+            record.visible.end = at;
+            self.settled_at = at;
         }
     }
 }
@@ -97,11 +97,11 @@ impl World {
     }
 
     /// Makes the first machines of a fleet.
-    pub(in crate::sim) fn found_fleet(&mut self) {
+    pub(in crate::sim) fn init_fleet(&mut self) {
         let plan = self.plan();
         self.fleet.machines = vec![Machine::default(); plan.machines + plan.more];
         for machine in 0..plan.machines {
-            self.provide(machine, Duration::ZERO);
+            self.provision(machine, Duration::ZERO);
         }
     }
 
@@ -123,14 +123,14 @@ impl World {
     }
 
     /// Brings the name up to date. On a real machine any living process answers at the first port. Here the name gives that process.
-    pub(in crate::sim) fn tend_name(&self) {
-        let shown = self.fleet.dns.records.iter().filter(|it| it.shown.contains(&self.now));
+    pub(in crate::sim) fn refresh_dns(&self) {
+        let visible = self.fleet.dns.records.iter().filter(|it| it.visible.contains(&self.now));
         let address = |record: &Record| {
             let mut living = self.hosts.iter().filter(|host| host.is_alive());
             let first = living.find(|host| host.address.ip() == record.ip);
             first.map_or(SocketAddr::new(record.ip, PORT), |host| host.address)
         };
-        *self.fleet.dns.answer() = shown.map(address).collect();
+        *self.fleet.dns.answer() = visible.map(address).collect();
     }
 
     /// Delays the datagrams between regions.
@@ -153,7 +153,7 @@ impl World {
             inside.pop_last();
         }
         for machine in 0..self.fleet.machines.len() {
-            if !self.fleet.machines[machine].is_on && odds(&mut self.chance, 40) {
+            if !self.fleet.machines[machine].is_on && odds(&mut self.rng, 40) {
                 inside.insert(machine);
             }
         }
@@ -177,13 +177,13 @@ impl World {
         targets: &[usize],
         length: Duration,
     ) -> Vec<usize> {
-        let back = self.now + length;
+        let restart_at = self.now + length;
         if kind == Kind::Crash {
-            targets.iter().for_each(|number| self.kill(*number, Survival::Everything, back));
+            targets.iter().for_each(|number| self.kill(*number, Survival::Everything, restart_at));
             return targets.to_vec();
         }
         let machines = match kind {
-            Kind::ScaleUp => self.free_places().into_iter().take(targets.len()).collect(),
+            Kind::ScaleUp => self.free_slots().into_iter().take(targets.len()).collect(),
             Kind::ScaleDown => self.dispensable(targets),
             Kind::Vanish => {
                 self.machines_of(targets).into_iter().take(self.machines_on().len() - 1).collect()
@@ -199,20 +199,20 @@ impl World {
                 if kind == Kind::ScaleDown && self.hosts[number].is_alive() {
                     self.begin_leave(number, Duration::ZERO);
                 } else {
-                    self.kill(number, Survival::Everything, back);
+                    self.kill(number, Survival::Everything, restart_at);
                 }
             }
             match kind {
-                Kind::ScaleUp => self.provide(machine, self.now),
-                Kind::Replace => self.provide(machine, back),
-                Kind::Reboot => self.boot(machine, back),
+                Kind::ScaleUp => self.provision(machine, self.now),
+                Kind::Replace => self.provision(machine, restart_at),
+                Kind::Reboot => self.boot(machine, restart_at),
                 _ => {}
             }
         }
         machines.into_iter().flat_map(|machine| self.processes_of(machine)).collect()
     }
 
-    fn free_places(&self) -> Vec<usize> {
+    fn free_slots(&self) -> Vec<usize> {
         let is_free = |machine: &usize| {
             let is_empty = self.processes_of(*machine).all(|it| !self.hosts[it].is_alive());
             is_empty && !self.fleet.machines[*machine].is_on
@@ -234,17 +234,17 @@ impl World {
     }
 
     /// Puts a new machine in a place. One of four gets the IP address of the one before.
-    fn provide(&mut self, machine: usize, at: Duration) {
-        let is_reused = odds(&mut self.chance, 25);
-        let place = &mut self.fleet.machines[machine];
-        (place.generation, place.is_on) = (place.generation.wrapping_add(1), true);
+    fn provision(&mut self, machine: usize, at: Duration) {
+        let is_reused = odds(&mut self.rng, 25);
+        let slot = &mut self.fleet.machines[machine];
+        (slot.generation, slot.is_on) = (slot.generation.wrapping_add(1), true);
         if !is_reused {
-            place.network = place.generation;
+            slot.ip_generation = slot.generation;
         }
-        let ip = [10, 1, place.network, u8::try_from(machine + 1).unwrap_or(u8::MAX)];
+        let ip = [10, 1, slot.ip_generation, u8::try_from(machine + 1).unwrap_or(u8::MAX)];
         for (number, port) in self.processes_of(machine).zip(PORT..) {
             self.hosts[number].address = SocketAddr::from((ip, port));
-            self.seats[number].is_wanted = true;
+            self.states[number].should_run = true;
         }
         self.boot(machine, at);
     }
@@ -255,8 +255,8 @@ impl World {
         let locks = MemoryHost::booted(self.fleet.machines[machine].boot << 8 | machine as u64);
         for number in self.processes_of(machine) {
             self.locks[number] = locks.clone();
-            let late = Duration::from_millis(self.chance.below(300) as u64);
-            self.seats[number].start_at = Some(at + late);
+            let jitter = Duration::from_millis(self.rng.below(300) as u64);
+            self.states[number].start_at = Some(at + jitter);
         }
     }
 
@@ -265,7 +265,7 @@ impl World {
         self.fleet.machines[machine].is_on = false;
         let at = self.after_lag();
         for number in self.processes_of(machine) {
-            self.seats[number].is_wanted = false;
+            self.states[number].should_run = false;
             self.fleet.dns.remove(self.hosts[number].address.ip(), at);
         }
     }

@@ -4,22 +4,22 @@
 //! judges each founding and notes when the fleet was one cluster, `rest` judges the end. Invariant: a seed without `--fleet` draws
 //! nothing from here.
 
+pub(super) mod convergence;
 mod machines;
+mod monitor;
 mod players;
-pub(super) mod rest;
-mod watch;
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use self::machines::{Dns, Machine};
-use self::players::Marks;
-use self::watch::Watch;
+use self::monitor::Monitor;
+use self::players::Markers;
 use super::fault::{Kind, Target};
 use super::scenario::Step;
 use super::setup::{Setup, Times, Workload, odds, weighted};
-use crate::harness::chance::Chance;
+use crate::harness::rng::Rng;
 
 /// The most processes of a fleet.
 const NODES_MAX: usize = 30;
@@ -51,28 +51,28 @@ pub struct Plan {
 pub(super) struct Fleet {
     machines: Vec<Machine>,
     dns: Dns,
-    marks: Marks,
-    watch: Watch,
+    markers: Markers,
+    monitor: Monitor,
 }
 
 impl Plan {
-    fn draw(chance: &mut Chance) -> Self {
-        let processes = weighted(chance, &[(55, 1), (35, 2), (10, 3)]).unwrap_or(1);
+    fn random(rng: &mut Rng) -> Self {
+        let processes = weighted(rng, &[(55, 1), (35, 2), (10, 3)]).unwrap_or(1);
         let sizes = [(30, 4), (40, 6), (22, 9), (6, 16), (2, NODES_MAX)];
-        let most = (weighted(chance, &sizes).unwrap_or(6) / processes).max(2);
-        let machines = 1 + chance.below(most);
+        let max_machines = (weighted(rng, &sizes).unwrap_or(6) / processes).max(2);
+        let machines = 1 + rng.below(max_machines);
         let (regions, round_trip_ms) =
-            weighted(chance, &[(70, (1, 0)), (8, (2, 20)), (12, (2, 80)), (10, (3, 200))])
+            weighted(rng, &[(70, (1, 0)), (8, (2, 20)), (12, (2, 80)), (10, (3, 200))])
                 .unwrap_or((1, 0));
         Self {
             machines,
-            more: most - machines,
+            more: max_machines - machines,
             processes,
-            lag_ms: chance.pick(&[0, 1_000, 1_000, 5_000, 10_000]).unwrap_or(0),
-            continues: odds(chance, 50),
+            lag_ms: rng.pick(&[0, 1_000, 1_000, 5_000, 10_000]).unwrap_or(0),
+            continues: odds(rng, 50),
             regions,
             round_trip_ms,
-            first_cut_ms: weighted(chance, &[(70, 0), (12, 3_000), (18, 16_000)]).unwrap_or(0),
+            first_cut_ms: weighted(rng, &[(70, 0), (12, 3_000), (18, 16_000)]).unwrap_or(0),
         }
     }
 
@@ -88,9 +88,9 @@ impl Setup {
     /// Makes it a fleet with the default times, by `plan` or by a plan that the seed draws.
     #[must_use]
     pub fn into_fleet(mut self, plan: Option<Plan>) -> Self {
-        let mut chance = Chance::new(Some(self.seed ^ 0x000f_1ee7));
-        let drawn = Plan::draw(&mut chance);
-        let mut plan = plan.unwrap_or(drawn);
+        let mut rng = Rng::new(Some(self.seed ^ 0x000f_1ee7));
+        let random_plan = Plan::random(&mut rng);
+        let mut plan = plan.unwrap_or(random_plan);
         (plan.processes, plan.regions) = (plan.processes.max(1), plan.regions.max(1));
         (self.nodes, self.spares) = (plan.machines * plan.processes, plan.more * plan.processes);
         (self.is_durable, self.is_one_machine, self.has_leader_lease) = (false, false, true);
@@ -104,16 +104,16 @@ impl Setup {
             session: 2_000,
             replace_after: 10_000,
         };
-        let other = chance.pick(&[Workload::Set, Workload::Hash, Workload::List]);
+        let other = rng.pick(&[Workload::Set, Workload::Hash, Workload::List]);
         self.workloads = [Workload::Register].into_iter().chain(other).collect();
         self.faults = vec![Kind::ScaleUp, Kind::ScaleDown];
-        if odds(&mut chance, 90) {
-            let often = [Kind::Crash, Kind::Reboot, Kind::Vanish, Kind::Replace, Kind::Split];
-            self.faults.extend(often.into_iter().filter(|_| odds(&mut chance, 60)));
-            let seldom = [Kind::Bridge, Kind::OneWay, Kind::Flapping, Kind::Pause];
-            self.faults.extend(seldom.into_iter().filter(|_| odds(&mut chance, 12)));
+        if odds(&mut rng, 90) {
+            let common = [Kind::Crash, Kind::Reboot, Kind::Vanish, Kind::Replace, Kind::Split];
+            self.faults.extend(common.into_iter().filter(|_| odds(&mut rng, 60)));
+            let rare = [Kind::Bridge, Kind::OneWay, Kind::Flapping, Kind::Pause];
+            self.faults.extend(rare.into_iter().filter(|_| odds(&mut rng, 12)));
         }
-        self.fault_every = chance.pick(&[1_500, 3_000, 6_000]).unwrap_or(3_000);
+        self.fault_every = rng.pick(&[1_500, 3_000, 6_000]).unwrap_or(3_000);
         self.fleet = Some(plan);
         self
     }
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn fleets_have_one_to_thirty_nodes() {
-        let draw = |seed| Setup::draw(seed, Duration::from_secs(60)).into_fleet(None);
+        let draw = |seed| Setup::from_seed(seed, Duration::from_secs(60)).into_fleet(None);
         let sizes: BTreeSet<_> =
             (0..2_000).map(draw).flat_map(|it| [it.nodes, it.machines()]).collect();
         assert_eq!((sizes.first(), sizes.last()), (Some(&1), Some(&NODES_MAX)));

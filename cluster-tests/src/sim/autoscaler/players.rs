@@ -17,13 +17,13 @@ use crate::sim::world::World;
 /// The hash with one bound field for each process.
 pub(super) const ROOMS: &str = "rooms";
 /// The time between two keys of a process.
-const EVERY: Duration = Duration::from_secs(1);
+const MARKER_INTERVAL: Duration = Duration::from_secs(1);
 /// A process waits for its room for ever.
-const PATIENCE: Duration = Duration::from_secs(3_600);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// A key that one process has written once.
 #[derive(Clone, Debug)]
-pub(super) struct Mark {
+pub(super) struct Marker {
     pub(super) key: String,
     pub(super) writer: NodeId,
     /// When the write began.
@@ -32,10 +32,10 @@ pub(super) struct Mark {
 
 /// All of them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Marks(Arc<Mutex<Vec<Mark>>>);
+pub(super) struct Markers(Arc<Mutex<Vec<Marker>>>);
 
-impl Marks {
-    pub(super) fn lock(&self) -> MutexGuard<'_, Vec<Mark>> {
+impl Markers {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Vec<Marker>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -46,22 +46,24 @@ impl World {
         if self.setup.fleet.is_none() {
             return;
         }
-        let (ground, marks) = (self.ground.clone(), self.fleet.marks.clone());
-        let leaves = self.hosts[number].leaves();
-        let is_over = move |is_stopping| is_stopping || leaves.load(Ordering::Relaxed);
-        let room = Call::Bind { field: u32::try_from(ground.value()).unwrap_or(0), value: 1 };
+        let (ctx, markers) = (self.ctx.clone(), self.fleet.markers.clone());
+        let leaving = self.hosts[number].leaving_flag();
+        let is_over = move |is_stopping| is_stopping || leaving.load(Ordering::Relaxed);
+        let room = Call::Bind { field: u32::try_from(ctx.next_value()).unwrap_or(0), value: 1 };
         self.hosts[number].spawn(move |node| async move {
             node.ready().await;
-            while !matches!(perform(&node, 1, ROOMS, &room, PATIENCE).await, Outcome::Ok(_)) {
-                sleep(EVERY / 4).await;
+            while !matches!(perform(&node, 1, ROOMS, &room, WRITE_TIMEOUT).await, Outcome::Ok(_)) {
+                sleep(MARKER_INTERVAL / 4).await;
             }
-            while !is_over(ground.is_stopping()) {
-                let key = format!("own-{number}-{}", ground.value());
-                let at = Duration::from_nanos(ground.moment());
-                if let Outcome::Ok(_) = perform(&node, 1, &key, &Call::Write(1), PATIENCE).await {
-                    marks.lock().push(Mark { key, writer: node.id(), at });
+            while !is_over(ctx.is_stopping()) {
+                let key = format!("own-{number}-{}", ctx.next_value());
+                let at = Duration::from_nanos(ctx.stamp());
+                if let Outcome::Ok(_) =
+                    perform(&node, 1, &key, &Call::Write(1), WRITE_TIMEOUT).await
+                {
+                    markers.lock().push(Marker { key, writer: node.id(), at });
                 }
-                sleep(EVERY).await;
+                sleep(MARKER_INTERVAL).await;
             }
         });
     }

@@ -15,42 +15,42 @@ use quorate::node::Claim;
 use tokio::time::{sleep, timeout};
 
 use super::super::setup::odds;
-use super::ground::Ground;
-use crate::harness::chance::Chance;
+use super::context::ClientCtx;
+use crate::harness::rng::Rng;
 
 const NAMES: [&str; 2] = ["room-a", "room-b"];
 /// The longest time between two operations.
 const PAUSE_MAX: Duration = Duration::from_millis(300);
 /// Longer than any step of a wall clock.
-const KEEP: Duration = Duration::from_secs(1 << 30);
+const RETENTION: Duration = Duration::from_secs(1 << 30);
 /// A state may be given up by the claim with this number since it was saved.
-const GIVEN_UP_BY: usize = 6;
+const DISCARD_AFTER_CLAIMS: usize = 6;
 
 /// The epoch of a save, and its number within that.
 type Save = (u64, u64);
 
 /// What became of all claims.
 #[derive(Debug, Default)]
-pub struct Claims(Mutex<BTreeMap<&'static str, Book>>);
+pub struct Claims(Mutex<BTreeMap<&'static str, ClaimLog>>);
 
 /// What became of one name.
 #[derive(Debug, Default)]
-struct Book {
+struct ClaimLog {
     /// What each epoch was given.
     granted: BTreeMap<u64, Option<Save>>,
     /// The number of the last acknowledged save of each epoch.
     acknowledged: BTreeMap<u64, u64>,
     /// How many calls may have taken the name without their client learning of it.
-    doubtful: usize,
+    unconfirmed: usize,
 }
 
 impl Claims {
-    fn books(&self) -> MutexGuard<'_, BTreeMap<&'static str, Book>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, ClaimLog>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Book {
+impl ClaimLog {
     fn newest(&self) -> u64 {
         self.granted.keys().next_back().copied().unwrap_or(0)
     }
@@ -75,8 +75,9 @@ impl Book {
     }
 
     fn check(&self, save: Save, epoch: u64, saved: Option<Save>) -> Result<(), String> {
-        let claims = self.granted.range(save.0 + 1..=epoch).count() + self.doubtful;
-        let is_sound = saved.map_or(claims >= GIVEN_UP_BY, |it| it >= save && it.0 < epoch);
+        let claims = self.granted.range(save.0 + 1..=epoch).count() + self.unconfirmed;
+        let is_sound =
+            saved.map_or(claims >= DISCARD_AFTER_CLAIMS, |it| it >= save && it.0 < epoch);
         let missed =
             || format!("epoch {epoch} began with {saved:?}, but {save:?} was acknowledged");
         is_sound.then_some(()).ok_or_else(missed)
@@ -93,53 +94,53 @@ fn decode(bytes: &Bytes) -> Option<Save> {
 }
 
 /// One process at work on one name.
-struct Owner<'a> {
+struct Claimant<'a> {
     node: &'a Node,
-    ground: &'a Ground,
+    ctx: &'a ClientCtx,
     name: &'static str,
-    patience: Duration,
+    max_wait: Duration,
 }
 
-impl Owner<'_> {
-    fn book<R>(&self, work: impl FnOnce(&mut Book) -> R) -> R {
-        work(self.ground.claims().books().entry(self.name).or_default())
+impl Claimant<'_> {
+    fn with_log<R>(&self, work: impl FnOnce(&mut ClaimLog) -> R) -> R {
+        work(self.ctx.claims().lock().entry(self.name).or_default())
     }
 
-    fn judge(&self, work: impl FnOnce(&mut Book) -> Result<(), String>) {
-        if let Err(finding) = self.book(work) {
-            self.ground.find(format!("claims: {}: {finding}", self.name));
+    fn verify(&self, work: impl FnOnce(&mut ClaimLog) -> Result<(), String>) {
+        if let Err(finding) = self.with_log(work) {
+            self.ctx.report(format!("claims: {}: {finding}", self.name));
         }
     }
 
     async fn claim(&self) -> Option<Claim> {
-        let before = self.book(|book| {
-            book.doubtful += 1;
-            book.newest()
+        let before = self.with_log(|log| {
+            log.unconfirmed += 1;
+            log.newest()
         });
-        let asking = self.node.claim_keeping(self.name.as_bytes(), KEEP);
-        let claim = timeout(self.patience, asking).await.ok()?.ok()?;
-        self.book(|book| book.doubtful -= 1);
+        let request = self.node.claim_keeping(self.name.as_bytes(), RETENTION);
+        let claim = timeout(self.max_wait, request).await.ok()?.ok()?;
+        self.with_log(|log| log.unconfirmed -= 1);
         let claim = claim?;
-        self.judge(|book| book.grant(claim.epoch(), claim.saved().and_then(decode), before));
+        self.verify(|log| log.grant(claim.epoch(), claim.saved().and_then(decode), before));
         Some(claim)
     }
 
     async fn save(&self, save: Save, is_done: impl Future<Output = bool>) {
-        let before = self.book(|book| book.newest());
-        if timeout(self.patience, is_done).await == Ok(true) {
-            self.judge(|book| book.acknowledge(save, before));
+        let before = self.with_log(|log| log.newest());
+        if timeout(self.max_wait, is_done).await == Ok(true) {
+            self.verify(|log| log.acknowledge(save, before));
         }
     }
 
     /// Saves for a while, and then releases the claim or drops it.
-    async fn own(&self, claim: Claim, chance: &mut Chance) {
-        let (epoch, saves) = (claim.epoch(), chance.below(12) as u64);
+    async fn hold(&self, claim: Claim, rng: &mut Rng) {
+        let (epoch, saves) = (claim.epoch(), rng.below(12) as u64);
         for number in 0..saves {
             let save = (epoch, number);
             self.save(save, async { claim.save(encode(save)).await.is_ok() }).await;
-            sleep(chance.between(Duration::ZERO, PAUSE_MAX)).await;
+            sleep(rng.between(Duration::ZERO, PAUSE_MAX)).await;
         }
-        if odds(chance, 70) {
+        if odds(rng, 70) {
             let save = (epoch, saves);
             self.save(save, async { claim.release(Some(encode(save))).await.is_ok() }).await;
         }
@@ -147,37 +148,37 @@ impl Owner<'_> {
 
     /// Saves as an owner would that has not heard of its end. A `Claim` would not even ask.
     async fn save_late(&self, epoch: u64) {
-        let save = (epoch, self.ground.value() + 100);
+        let save = (epoch, self.ctx.next_value() + 100);
         let command = ClaimCommand::Save { name: self.name.into(), epoch, state: encode(save) };
-        let asking = self.node.command(Command::Claim(command));
-        Box::pin(self.save(save, async { asking.await == Ok(Reply::Integer(1)) })).await;
+        let request = self.node.command(Command::Claim(command));
+        Box::pin(self.save(save, async { request.await == Ok(Reply::Integer(1)) })).await;
     }
 }
 
 /// Competes for the names until the process leaves or the load ends.
 pub(super) async fn run(
     node: Node,
-    ground: Ground,
-    leaves: Arc<AtomicBool>,
-    patience: Duration,
-    mut chance: Chance,
+    ctx: ClientCtx,
+    leaving: Arc<AtomicBool>,
+    max_wait: Duration,
+    mut rng: Rng,
 ) {
     node.ready().await;
     let mut ended = BTreeMap::new();
-    while !ground.is_stopping() && !leaves.load(Ordering::Relaxed) {
-        let under_way = ground.begin();
-        let name = chance.pick(&NAMES).unwrap_or(NAMES[0]);
-        let owner = Owner { node: &node, ground: &ground, name, patience };
-        let claim = owner.claim().await;
+    while !ctx.is_stopping() && !leaving.load(Ordering::Relaxed) {
+        let in_flight = ctx.begin();
+        let name = rng.pick(&NAMES).unwrap_or(NAMES[0]);
+        let claimant = Claimant { node: &node, ctx: &ctx, name, max_wait };
+        let claim = claimant.claim().await;
         if let Some(epoch) = ended.remove(name) {
-            owner.save_late(epoch).await;
+            claimant.save_late(epoch).await;
         }
         if let Some(claim) = claim {
             ended.insert(name, claim.epoch());
-            owner.own(claim, &mut chance).await;
+            claimant.hold(claim, &mut rng).await;
         }
-        drop(under_way);
-        sleep(chance.between(Duration::ZERO, PAUSE_MAX)).await;
+        drop(in_flight);
+        sleep(rng.between(Duration::ZERO, PAUSE_MAX)).await;
     }
 }
 
@@ -186,18 +187,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_broken_promise_is_found() {
-        let story = || {
-            let mut book = Book::default();
-            book.grant(10, None, 0).and(book.acknowledge((10, 1), 10)).unwrap();
-            book.grant(20, Some((10, 2)), 10).and(book.acknowledge((10, 2), 10)).unwrap();
-            book
+    fn detects_each_violation() {
+        let fixture = || {
+            let mut log = ClaimLog::default();
+            log.grant(10, None, 0).and(log.acknowledge((10, 1), 10)).unwrap();
+            log.grant(20, Some((10, 2)), 10).and(log.acknowledge((10, 2), 10)).unwrap();
+            log
         };
-        assert!(story().grant(20, Some((10, 2)), 10).is_err(), "an epoch twice");
-        assert!(story().grant(15, Some((10, 2)), 20).is_err(), "an epoch that went back");
-        assert!(story().grant(30, Some((10, 1)), 20).is_err(), "an old state");
-        assert!(story().grant(30, None, 20).is_err(), "no state");
-        assert!(story().acknowledge((10, 2), 20).is_err(), "a former owner");
-        assert!(story().acknowledge((10, 3), 10).is_err(), "a save that the successor missed");
+        assert!(fixture().grant(20, Some((10, 2)), 10).is_err(), "an epoch twice");
+        assert!(fixture().grant(15, Some((10, 2)), 20).is_err(), "an epoch that went back");
+        assert!(fixture().grant(30, Some((10, 1)), 20).is_err(), "an old state");
+        assert!(fixture().grant(30, None, 20).is_err(), "no state");
+        assert!(fixture().acknowledge((10, 2), 20).is_err(), "a former owner");
+        assert!(fixture().acknowledge((10, 3), 10).is_err(), "a save that the successor missed");
     }
 }

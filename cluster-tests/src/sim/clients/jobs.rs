@@ -15,8 +15,8 @@ use quorate::command::{Command, Operation, Reply};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::setup::odds;
-use super::ground::Ground;
-use crate::harness::chance::Chance;
+use super::context::ClientCtx;
+use crate::harness::rng::Rng;
 
 /// How jobs are added, with the job at the end, and how all that are left are seen.
 const QUEUES: [(&str, &str); 3] = [
@@ -26,7 +26,7 @@ const QUEUES: [(&str, &str); 3] = [
 ];
 /// How they are taken.
 const POPS: [&str; 6] = [
-    READ,
+    BLOCKING_STREAM_READ,
     "XAUTOCLAIM work group worker 1000 0",
     "BRPOP jobs 0",
     "BLMPOP 0 1 jobs LEFT COUNT 3",
@@ -34,85 +34,85 @@ const POPS: [&str; 6] = [
     "BZMPOP 0 1 ranked MAX COUNT 3",
 ];
 /// How a consumer takes entries. It waits for them.
-const READ: &str = "XREADGROUP GROUP group worker COUNT 3 BLOCK 0 STREAMS work >";
+const BLOCKING_STREAM_READ: &str = "XREADGROUP GROUP group worker COUNT 3 BLOCK 0 STREAMS work >";
 /// The longest time between two operations of a worker.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
 /// How often is looked for what is missing at the end.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What became of all jobs.
 #[derive(Debug, Default)]
-pub struct Jobs(Mutex<Book>);
+pub struct Jobs(Mutex<JobLog>);
 
 #[derive(Debug, Default)]
-struct Book {
+struct JobLog {
     pushed: BTreeSet<String>,
     delivered: BTreeSet<String>,
 }
 
 impl Jobs {
-    fn book(&self) -> MutexGuard<'_, Book> {
+    fn lock(&self) -> MutexGuard<'_, JobLog> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Those that are neither delivered nor among those that are left.
-    fn missing(&self, left: &BTreeSet<String>) -> Vec<String> {
-        let book = self.book();
-        let open = book.pushed.difference(&book.delivered);
-        open.filter(|job| !left.contains(*job)).cloned().collect()
+    fn missing(&self, queued: &BTreeSet<String>) -> Vec<String> {
+        let log = self.lock();
+        let undelivered = log.pushed.difference(&log.delivered);
+        undelivered.filter(|job| !queued.contains(*job)).cloned().collect()
     }
 }
 
 /// Pushes jobs and works on some until the process leaves or the load ends.
 pub(super) async fn run(
     node: Node,
-    ground: Ground,
-    leaves: Arc<AtomicBool>,
-    patience: Duration,
-    mut chance: Chance,
+    ctx: ClientCtx,
+    leaving: Arc<AtomicBool>,
+    max_wait: Duration,
+    mut rng: Rng,
 ) {
     node.ready().await;
-    while !ground.is_stopping() && !leaves.load(Ordering::Relaxed) {
-        let under_way = ground.begin();
-        if odds(&mut chance, 50) {
-            let (push, _) = chance.pick(&QUEUES).unwrap_or(QUEUES[0]);
-            add(&node, &ground, push, patience).await;
+    while !ctx.is_stopping() && !leaving.load(Ordering::Relaxed) {
+        let in_flight = ctx.begin();
+        if odds(&mut rng, 50) {
+            let (push, _) = rng.pick(&QUEUES).unwrap_or(QUEUES[0]);
+            push_job(&node, &ctx, push, max_wait).await;
         } else {
-            let pop = chance.pick(&POPS).unwrap_or(POPS[0]);
+            let pop = rng.pick(&POPS).unwrap_or(POPS[0]);
             // Some go away while they wait.
-            let patience = chance.between(Duration::from_millis(1), patience);
-            take(&node, &ground, pop, patience).await;
+            let max_wait = rng.between(Duration::from_millis(1), max_wait);
+            pop_jobs(&node, &ctx, pop, max_wait).await;
         }
-        drop(under_way);
-        sleep(chance.between(Duration::ZERO, PAUSE_MAX)).await;
+        drop(in_flight);
+        sleep(rng.between(Duration::ZERO, PAUSE_MAX)).await;
     }
 }
 
-async fn add(node: &Node, ground: &Ground, push: &str, patience: Duration) {
-    let job = ground.value().to_string();
+async fn push_job(node: &Node, ctx: &ClientCtx, push: &str, max_wait: Duration) {
+    let job = ctx.next_value().to_string();
     let Some(command) = command(&format!("{push} {job}")) else { return };
     if let Ok(Ok(Reply::Integer(_) | Reply::Bulk(_))) =
-        timeout(patience, node.command(command)).await
+        timeout(max_wait, node.command(command)).await
     {
-        ground.jobs().book().pushed.insert(job);
+        ctx.jobs().lock().pushed.insert(job);
     }
 }
 
-async fn take(node: &Node, ground: &Ground, pop: &str, patience: Duration) {
+async fn pop_jobs(node: &Node, ctx: &ClientCtx, pop: &str, max_wait: Duration) {
     let Some(command) = command(pop) else { return };
     if pop.starts_with('X') {
-        return take_entries(node, ground, command, patience).await;
+        return consume_stream(node, ctx, command, max_wait).await;
     }
     let waiting = node.wait(Operation::new(0, command), std::future::pending());
-    if let Ok(Ok(Reply::Array(taken))) = timeout(patience, waiting).await {
+    if let Ok(Ok(Reply::Array(items))) = timeout(max_wait, waiting).await {
         // The first is the key.
-        ground.jobs().book().delivered.extend(taken.iter().skip(1).flat_map(texts));
+        ctx.jobs().lock().delivered.extend(items.iter().skip(1).flat_map(texts));
     }
 }
 
 /// Takes entries of the stream, and then removes them. A client that goes away in between leaves them there.
-async fn take_entries(node: &Node, ground: &Ground, read: Command, patience: Duration) {
-    let ask = async |command: Command| {
+async fn consume_stream(node: &Node, ctx: &ClientCtx, read: Command, max_wait: Duration) {
+    let send = async |command: Command| {
         if command.is_blocking() {
             return node.wait(Operation::new(0, command), std::future::pending()).await;
         }
@@ -120,38 +120,37 @@ async fn take_entries(node: &Node, ground: &Ground, read: Command, patience: Dur
     };
     // It is there already, except for the first worker.
     if let Some(create) = command("XGROUP CREATE work group 0 MKSTREAM") {
-        drop(timeout(patience, ask(create)).await);
+        drop(timeout(max_wait, send(create)).await);
     }
-    let Ok(Ok(Reply::Keyed(taken) | Reply::Array(taken))) = timeout(patience, ask(read)).await
+    let Ok(Ok(Reply::Keyed(items) | Reply::Array(items))) = timeout(max_wait, send(read)).await
     else {
         return;
     };
     // The first is the key, or the ID with which XAUTOCLAIM goes on. Some of the other texts are IDs, which are no jobs.
-    let texts: Vec<_> = taken.iter().skip(1).flat_map(texts).collect();
-    ground.jobs().book().delivered.extend(texts.iter().cloned());
+    let texts: Vec<_> = items.iter().skip(1).flat_map(texts).collect();
+    ctx.jobs().lock().delivered.extend(texts.iter().cloned());
     let ids = texts.iter().filter(|text| text.contains('-'));
     for remove in ids.filter_map(|id| command(&format!("XDEL work {id}"))) {
-        drop(timeout(patience, ask(remove)).await);
+        drop(timeout(max_wait, send(remove)).await);
     }
 }
 
 /// Looks at the end whether a job is missing.
-pub async fn check(node: &Node, ground: &Ground, within: Duration) {
+pub async fn check(node: &Node, ctx: &ClientCtx, within: Duration) {
     let until = Instant::now() + within;
     loop {
-        let mut left = BTreeSet::new();
+        let mut queued = BTreeSet::new();
         for range in QUEUES.iter().filter_map(|(_, range)| command(range)) {
-            left.extend(node.command(range).await.iter().flat_map(texts));
+            queued.extend(node.command(range).await.iter().flat_map(texts));
         }
-        let missing = ground.jobs().missing(&left);
+        let missing = ctx.jobs().missing(&queued);
         if missing.is_empty() {
             return;
         }
         if Instant::now() >= until {
-            return ground
-                .find(format!("jobs that nobody got and that are not there: {missing:?}"));
+            return ctx.report(format!("jobs that nobody got and that are not there: {missing:?}"));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

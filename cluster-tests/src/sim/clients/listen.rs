@@ -13,27 +13,27 @@ use quorate::pubsub::{Cause, Delivery, Kind, Subscriber};
 use tokio::time::{Instant, timeout_at};
 
 use super::super::setup::{Workload, odds};
-use super::ground::Ground;
-use crate::check::history::{Happening, Line, LossCause};
-use crate::harness::chance::Chance;
+use super::context::ClientCtx;
+use crate::check::history::{Line, LossCause, ProcessEvent};
+use crate::harness::rng::Rng;
 
 /// Listens until the process ends.
 pub(super) async fn run(
     node: Node,
-    ground: Ground,
+    ctx: ClientCtx,
     machine: u8,
-    leaves: Arc<AtomicBool>,
-    mut chance: Chance,
+    leaving: Arc<AtomicBool>,
+    mut rng: Rng,
 ) {
     node.ready().await;
-    while !leaves.load(Ordering::Relaxed) {
+    while !leaving.load(Ordering::Relaxed) {
         let mut listener = Listener {
             subscriber: node.subscriber(),
-            number: ground.client(),
+            number: ctx.next_client(),
             node: machine,
-            ground: ground.clone(),
+            ctx: ctx.clone(),
         };
-        let channels = [0, 1].map(|_| ground.key(Workload::PubSub, &mut chance));
+        let channels = [0, 1].map(|_| ctx.pick_key(Workload::PubSub, &mut rng));
         let channels: std::collections::BTreeSet<_> = channels.into();
         for channel in &channels {
             if listener.subscribe(channel).await.is_none() {
@@ -41,8 +41,9 @@ pub(super) async fn run(
             }
         }
         // Most stay for good.
-        let stay = if odds(&mut chance, 50) { 3_600_000 } else { 500 + chance.below(6_000) as u64 };
-        let until = Instant::now() + Duration::from_millis(stay);
+        let lifetime_ms =
+            if odds(&mut rng, 50) { 3_600_000 } else { 500 + rng.below(6_000) as u64 };
+        let until = Instant::now() + Duration::from_millis(lifetime_ms);
         if listener.listen(until).await.is_none() {
             return;
         }
@@ -56,17 +57,17 @@ struct Listener {
     subscriber: Subscriber,
     number: u32,
     node: u8,
-    ground: Ground,
+    ctx: ClientCtx,
 }
 
 impl Listener {
     async fn subscribe(&mut self, channel: &str) -> Option<()> {
-        let invoked = self.ground.moment();
+        let invoked = self.ctx.stamp();
         let subscription = self.subscriber.subscribe(Kind::Channel, channel.as_bytes()).ok()?;
         subscription.in_effect().await;
-        self.ground.record(Line::Subscribed {
+        self.ctx.record(Line::Subscribed {
             invoked,
-            at: self.ground.moment(),
+            at: self.ctx.stamp(),
             node: self.node,
             subscriber: self.number,
             channel: channel.to_owned(),
@@ -78,7 +79,7 @@ impl Listener {
     async fn listen(&mut self, until: Instant) -> Option<()> {
         loop {
             match timeout_at(until, self.subscriber.receive()).await {
-                Ok(Ok(delivery)) => self.take(delivery),
+                Ok(Ok(delivery)) => self.record(delivery),
                 Ok(Err(_)) => return None,
                 Err(_) => return Some(()),
             }
@@ -86,22 +87,22 @@ impl Listener {
     }
 
     fn unsubscribe(&mut self, channel: &str) {
-        let invoked = self.ground.moment();
+        let invoked = self.ctx.stamp();
         let _was_subscribed = self.subscriber.unsubscribe(Kind::Channel, channel.as_bytes());
         while let Ok(Some(delivery)) = self.subscriber.try_receive() {
-            self.take(delivery);
+            self.record(delivery);
         }
-        self.ground.record(Line::Unsubscribed {
+        self.ctx.record(Line::Unsubscribed {
             invoked,
-            at: self.ground.moment(),
+            at: self.ctx.stamp(),
             node: self.node,
             subscriber: self.number,
             channel: channel.to_owned(),
         });
     }
 
-    fn take(&self, delivery: Delivery) {
-        let (at, node, subscriber) = (self.ground.moment(), self.node, self.number);
+    fn record(&self, delivery: Delivery) {
+        let (at, node, subscriber) = (self.ctx.stamp(), self.node, self.number);
         match delivery {
             Delivery::Message(message) => {
                 let text = String::from_utf8_lossy(&message.payload).into_owned();
@@ -110,7 +111,7 @@ impl Listener {
                 let (publisher, number) = (words.next().flatten(), words.next().flatten());
                 let publisher = publisher.and_then(|number| u32::try_from(number).ok());
                 if let (Some(publisher), Some(number)) = (publisher, number) {
-                    self.ground.record(Line::Heard {
+                    self.ctx.record(Line::Heard {
                         at,
                         node,
                         subscriber,
@@ -119,32 +120,32 @@ impl Listener {
                         number,
                     });
                 } else {
-                    self.ground.find(format!("a message on {channel} that nobody sent: {text}"));
+                    self.ctx.report(format!("a message on {channel} that nobody sent: {text}"));
                 }
             }
             Delivery::Lost(lost) => {
                 let cause = match lost.cause {
                     Cause::Slow => LossCause::Slow,
                     Cause::Link { publisher } => {
-                        self.ground.machine(publisher).map_or(LossCause::Links, LossCause::Link)
+                        self.ctx.machine(publisher).map_or(LossCause::Links, LossCause::Link)
                     }
                     Cause::Links => LossCause::Links,
                     Cause::Keyspace => LossCause::Keyspace,
                 };
                 let count = lost.count;
-                self.ground.record(Line::Lost { at, node, subscriber, cause, count });
+                self.ctx.record(Line::Lost { at, node, subscriber, cause, count });
             }
         }
     }
 }
 
 /// Takes down when the process is told that its session has ended, or is back.
-pub(super) async fn tell_events(node: Node, ground: Ground, machine: u8) {
+pub(super) async fn record_events(node: Node, ctx: ClientCtx, machine: u8) {
     let mut events = node.events();
     while let Some(event) = events.next().await {
         let what = match event {
-            Event::SessionLost { .. } => Happening::SessionEnded,
-            Event::SessionRenewed { .. } => Happening::SessionRenewed,
+            Event::SessionLost { .. } => ProcessEvent::SessionEnded,
+            Event::SessionRenewed { .. } => ProcessEvent::SessionRenewed,
             Event::LeaderChanged { .. }
             | Event::Halted
             | Event::Resumed
@@ -152,6 +153,6 @@ pub(super) async fn tell_events(node: Node, ground: Ground, machine: u8) {
             | Event::NotificationsLost { .. }
             | Event::Missed { .. } => continue,
         };
-        ground.record(Line::Process { at: ground.moment(), node: machine, what });
+        ctx.record(Line::Process { at: ctx.stamp(), node: machine, what });
     }
 }

@@ -4,10 +4,10 @@
 //! a client does one thing after the other, and one whose operation has no known outcome goes on under another number.
 
 pub mod claims;
-pub mod ground;
+pub mod context;
 pub mod jobs;
+pub(super) mod level3;
 mod listen;
-pub(super) mod newer;
 pub mod perform;
 
 use std::collections::BTreeMap;
@@ -19,82 +19,82 @@ use quorate::Node;
 use quorate::command::{Operation, Request};
 use quorate::node::Consistency;
 
-use self::ground::Ground;
+use self::context::ClientCtx;
 use super::host::Host;
 use super::setup::{Setup, Workload, odds};
 use crate::check::history::{Answer, Call, Outcome};
-use crate::harness::chance::Chance;
+use crate::harness::rng::Rng;
 
 /// The fields of a hash.
 const FIELDS: usize = 5;
 /// How often a rush begins, and how long it is, in milliseconds.
-const RUSH_EVERY: u64 = 2_000;
-const RUSH: u64 = 100;
+const BURST_PERIOD_MS: u64 = 2_000;
+const BURST_MS: u64 = 100;
 
 /// Starts the clients of a process that has just been started.
-pub fn start(host: &Host, setup: &Setup, ground: &Ground, chance: &mut Chance) {
+pub fn start(host: &Host, setup: &Setup, ctx: &ClientCtx, rng: &mut Rng) {
     let machine = u8::try_from(host.number).unwrap_or(u8::MAX);
-    let new_client = |chance: &mut Chance| Client {
-        ground: ground.clone(),
+    let new_client = |rng: &mut Rng| Client {
+        ctx: ctx.clone(),
         setup: setup.clone(),
-        chance: chance.branch(),
+        rng: rng.fork(),
         machine,
-        number: ground.client(),
+        number: ctx.next_client(),
         published: 0,
         // A field of its own for each client of each process.
-        field: u32::try_from(ground.value()).unwrap_or(u32::MAX),
-        read: BTreeMap::new(),
-        counted: BTreeMap::new(),
-        leaves: host.leaves(),
+        field: u32::try_from(ctx.next_value()).unwrap_or(u32::MAX),
+        last_read: BTreeMap::new(),
+        last_counts: BTreeMap::new(),
+        leaving: host.leaving_flag(),
         has_library: false,
     };
     for _ in 0..setup.clients {
-        let client = new_client(chance);
+        let client = new_client(rng);
         host.spawn(|node| client.run(node));
     }
     if setup.workloads.contains(&Workload::PubSub) {
-        let (ground, leaves, chance) = (ground.clone(), host.leaves(), chance.branch());
-        host.spawn(move |node| listen::run(node, ground, machine, leaves, chance));
+        let (ctx, leaving, rng) = (ctx.clone(), host.leaving_flag(), rng.fork());
+        host.spawn(move |node| listen::run(node, ctx, machine, leaving, rng));
     }
     if setup.has_jobs {
-        let (ground, leaves, chance) = (ground.clone(), host.leaves(), chance.branch());
-        let patience = Duration::from_millis(setup.patience);
-        host.spawn(move |node| jobs::run(node, ground, leaves, patience, chance));
+        let (ctx, leaving, rng) = (ctx.clone(), host.leaving_flag(), rng.fork());
+        let max_wait = Duration::from_millis(setup.patience);
+        host.spawn(move |node| jobs::run(node, ctx, leaving, max_wait, rng));
     }
     // A claim would raise the feature level before the operator is done.
     if setup.has_jobs && setup.upgrade.is_none() {
-        let (ground, leaves, chance) = (ground.clone(), host.leaves(), chance.branch());
-        let patience = Duration::from_millis(setup.patience);
-        host.spawn(move |node| claims::run(node, ground, leaves, patience, chance));
+        let (ctx, leaving, rng) = (ctx.clone(), host.leaving_flag(), rng.fork());
+        let max_wait = Duration::from_millis(setup.patience);
+        host.spawn(move |node| claims::run(node, ctx, leaving, max_wait, rng));
     }
     if setup.has_newer_commands {
-        let (ground, leaves, chance) = (ground.clone(), host.leaves(), chance.branch());
+        let (ctx, leaving, rng) = (ctx.clone(), host.leaving_flag(), rng.fork());
         let setup = setup.clone();
-        host.spawn(move |node| Box::pin(newer::run(node, ground, leaves, setup, chance)));
+        host.spawn(move |node| Box::pin(level3::run(node, ctx, leaving, setup, rng)));
     }
     if setup.has_rushes && setup.workloads.contains(&Workload::Register) {
-        let client = new_client(chance);
-        host.spawn(|node| client.rush(node));
+        let client = new_client(rng);
+        host.spawn(|node| client.run_bursts(node));
     }
-    let ground = ground.clone();
-    host.spawn(move |node| listen::tell_events(node, ground, machine));
+    let ctx = ctx.clone();
+    host.spawn(move |node| listen::record_events(node, ctx, machine));
 }
 
 /// One client.
 struct Client {
-    ground: Ground,
+    ctx: ClientCtx,
     setup: Setup,
-    chance: Chance,
+    rng: Rng,
     machine: u8,
     number: u32,
     published: u64,
     field: u32,
     /// What it read last, to compare and set.
-    read: BTreeMap<String, Option<u64>>,
+    last_read: BTreeMap<String, Option<u64>>,
     /// What local reads of counters gave last.
-    counted: BTreeMap<String, i64>,
+    last_counts: BTreeMap<String, i64>,
     /// Whether the node is on its way out.
-    leaves: Arc<AtomicBool>,
+    leaving: Arc<AtomicBool>,
     /// Whether it has loaded the library of [`newer`].
     has_library: bool,
 }
@@ -102,87 +102,87 @@ struct Client {
 impl Client {
     async fn run(mut self, node: Node) {
         node.ready().await;
-        let everybody = self.setup.nodes * self.setup.clients;
-        let pause = u64::try_from(everybody).unwrap_or(1) * 2_000 / self.setup.rate.max(1);
+        let client_count = self.setup.nodes * self.setup.clients;
+        let pause = u64::try_from(client_count).unwrap_or(1) * 2_000 / self.setup.rate.max(1);
         loop {
             // Several at once now and then, so that operations overlap.
-            if !odds(&mut self.chance, 25) {
+            if !odds(&mut self.rng, 25) {
                 let pause = Duration::from_millis(pause * 4 / 3);
-                tokio::time::sleep(self.chance.between(Duration::ZERO, pause)).await;
+                tokio::time::sleep(self.rng.between(Duration::ZERO, pause)).await;
             }
             if self.is_over() {
                 return;
             }
-            let Some(workload) = self.chance.pick(&self.setup.workloads) else { return };
-            self.one(&node, workload).await;
+            let Some(workload) = self.rng.pick(&self.setup.workloads) else { return };
+            self.random_operation(&node, workload).await;
         }
     }
 
     /// Uses the registers without a pause now and then, at the same time in all processes. That makes a leader send entries
     /// in groups.
-    async fn rush(mut self, node: Node) {
+    async fn run_bursts(mut self, node: Node) {
         node.ready().await;
         while !self.is_over() {
-            let now = self.ground.moment() / 1_000_000;
-            let (round, since) = (now / RUSH_EVERY, now % RUSH_EVERY);
-            if since >= RUSH {
+            let now = self.ctx.stamp() / 1_000_000;
+            let (round, since) = (now / BURST_PERIOD_MS, now % BURST_PERIOD_MS);
+            if since >= BURST_MS {
                 // This process' clock may be slow.
-                tokio::time::sleep(Duration::from_millis((RUSH_EVERY - since).div_ceil(2))).await;
+                tokio::time::sleep(Duration::from_millis((BURST_PERIOD_MS - since).div_ceil(2)))
+                    .await;
                 continue;
             }
-            let key = self.ground.key(Workload::Register, &mut self.chance);
-            let is_write = odds(&mut self.chance, if round % 4 == 3 { 60 } else { 6 });
-            let call = if is_write { Call::Write(self.ground.value()) } else { Call::Read };
-            self.ask(&node, Workload::Register, key, call).await;
+            let key = self.ctx.pick_key(Workload::Register, &mut self.rng);
+            let is_write = odds(&mut self.rng, if round % 4 == 3 { 60 } else { 6 });
+            let call = if is_write { Call::Write(self.ctx.next_value()) } else { Call::Read };
+            self.execute(&node, Workload::Register, key, call).await;
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
     fn is_over(&self) -> bool {
-        self.ground.is_stopping() || self.leaves.load(Ordering::Relaxed)
+        self.ctx.is_stopping() || self.leaving.load(Ordering::Relaxed)
     }
 
     /// Does one operation.
-    async fn one(&mut self, node: &Node, workload: Workload) {
-        let key = self.ground.key(workload, &mut self.chance);
-        if workload == Workload::Counter && odds(&mut self.chance, 15) {
+    async fn random_operation(&mut self, node: &Node, workload: Workload) {
+        let key = self.ctx.pick_key(workload, &mut self.rng);
+        if workload == Workload::Counter && odds(&mut self.rng, 15) {
             return self.read_local(node, key).await;
         }
-        let call = self.choose(workload, &key);
-        self.ask(node, workload, key, call).await;
+        let call = self.random_call(workload, &key);
+        self.execute(node, workload, key, call).await;
     }
 
     /// Makes a call, and records what came of it.
-    async fn ask(&mut self, node: &Node, workload: Workload, key: String, call: Call) {
-        let (ground, patience) = (self.ground.clone(), Duration::from_millis(self.setup.patience));
-        let _under_way = ground.begin();
-        let asker = newer::Asker { node, ground: &ground, patience };
-        let is_newer = self.setup.has_newer_commands && odds(&mut self.chance, 30);
-        if is_newer && !self.has_library {
-            self.has_library = Box::pin(asker.load()).await;
+    async fn execute(&mut self, node: &Node, workload: Workload, key: String, call: Call) {
+        let (ctx, max_wait) = (self.ctx.clone(), Duration::from_millis(self.setup.patience));
+        let _in_flight = ctx.begin();
+        let level3 = level3::Level3Client { node, ctx: &ctx, max_wait };
+        let use_level3 = self.setup.has_newer_commands && odds(&mut self.rng, 30);
+        if use_level3 && !self.has_library {
+            self.has_library = Box::pin(level3.load()).await;
         }
         let number = self.number;
-        let pending =
-            ground.recorder().invoke(number, self.machine, &*key, call.clone(), ground.moment());
+        let pending = ctx.recorder().invoke(number, self.machine, &*key, call.clone(), ctx.stamp());
         let mut outcome = None;
-        if is_newer && self.has_library {
-            outcome = Box::pin(asker.perform(&key, &call)).await;
+        if use_level3 && self.has_library {
+            outcome = Box::pin(level3.perform(&key, &call)).await;
         }
         let outcome = match outcome {
             Some(outcome) => outcome,
-            None => perform::perform(node, number, &key, &call, patience).await,
+            None => perform::perform(node, number, &key, &call, max_wait).await,
         };
         if let Outcome::Ok(Answer::Value(value)) = &outcome {
-            self.read.insert(key.clone(), *value);
+            self.last_read.insert(key.clone(), *value);
         }
         if matches!(outcome, Outcome::Unknown(_)) {
-            self.number = ground.client();
+            self.number = ctx.next_client();
             self.published = 0;
             if !call.is_read() {
-                ground.note_unknown(workload, &key);
+                ctx.count_unknown(workload, &key);
             }
         }
-        pending.complete(outcome, None, ground.moment());
+        pending.complete(outcome, None, ctx.stamp());
     }
 
     /// Reads a counter as this node has it: behind perhaps, never going back.
@@ -192,27 +192,29 @@ impl Client {
         let Ok(replies) = node.read(&[request], Consistency::Local).await else { return };
         let answer = replies.first().and_then(|reply| perform::answer(&Call::Count, reply));
         let Some(Answer::Number(number)) = answer else { return };
-        let before = self.counted.insert(key.clone(), number).unwrap_or(i64::MIN);
+        let before = self.last_counts.insert(key.clone(), number).unwrap_or(i64::MIN);
         if number < before {
             let at = self.machine;
-            self.ground.find(format!("local reads at n{at}: {key} was {before}, then {number}"));
+            self.ctx.report(format!("local reads at n{at}: {key} was {before}, then {number}"));
         }
     }
 
-    fn choose(&mut self, workload: Workload, key: &str) -> Call {
-        let dice = self.chance.below(100);
-        let known = self.ground.remembered(workload, key, &mut self.chance);
-        let field = u32::try_from(self.chance.below(FIELDS)).unwrap_or(0);
+    fn random_call(&mut self, workload: Workload, key: &str) -> Call {
+        let dice = self.rng.below(100);
+        let known = self.ctx.recent_value(workload, key, &mut self.rng);
+        let field = u32::try_from(self.rng.below(FIELDS)).unwrap_or(0);
         let fresh = || {
-            let value = self.ground.value();
-            self.ground.remember(workload, key, value);
+            let value = self.ctx.next_value();
+            self.ctx.remember(workload, key, value);
             value
         };
         match workload {
             Workload::Register => match dice {
                 0..40 => Call::Read,
                 40..65 => Call::Write(fresh()),
-                65..95 => Call::Cas { from: self.read.get(key).copied().flatten(), to: fresh() },
+                65..95 => {
+                    Call::Cas { from: self.last_read.get(key).copied().flatten(), to: fresh() }
+                }
                 _ => Call::Delete,
             },
             Workload::Set => match (dice, known) {

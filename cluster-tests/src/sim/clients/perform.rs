@@ -21,11 +21,11 @@ pub async fn perform(
     client: u32,
     key: &str,
     call: &Call,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Outcome {
-    match timeout(patience, attempt(node, client, key, call)).await {
+    match timeout(max_wait, attempt(node, client, key, call)).await {
         Ok(outcome) => outcome,
-        Err(_) => Outcome::Unknown(format!("no answer within {patience:?}")),
+        Err(_) => Outcome::Unknown(format!("no answer within {max_wait:?}")),
     }
 }
 
@@ -63,11 +63,11 @@ async fn compare_and_set(node: &Node, key: &str, from: Option<u64>, to: u64) -> 
         Ok(revision) => revision,
         Err(error) => return Outcome::Failed(error.to_string()),
     };
-    let found = match command(key, &Call::Read) {
+    let current = match command(key, &Call::Read) {
         Some(read) => outcome(&Call::Read, node.command(read).await),
         None => return Outcome::Failed("no command".to_owned()),
     };
-    match found {
+    match current {
         Outcome::Ok(Answer::Value(value)) if value == from => {}
         Outcome::Ok(_) => return Outcome::Ok(Answer::Yes(false)),
         // A read changes nothing.
@@ -85,7 +85,7 @@ async fn compare_and_set(node: &Node, key: &str, from: Option<u64>, to: u64) -> 
         Some(Ok(Reply::Nil | Reply::NilArray)) => Outcome::Ok(Answer::Yes(false)),
         Some(Ok(Reply::Array(_))) => Outcome::Ok(Answer::Yes(true)),
         Some(Ok(other)) => Outcome::Unknown(format!("odd reply {other:?}")),
-        Some(Err(error)) => of_error(&error),
+        Some(Err(error)) => error_outcome(&error),
         None => Outcome::Unknown("no reply".to_owned()),
     }
 }
@@ -113,13 +113,13 @@ fn script(key: &str, call: &Call) -> Option<Command> {
 }
 
 /// How keys begin that hold a sorted set in place of a set. Each member is its own score.
-pub(super) const SORTED: &str = "sorted";
+pub(super) const SORTED_PREFIX: &str = "sorted";
 
 /// How keys begin that hold a stream in place of a list. Each value is an entry with one field.
-pub(super) const STREAM: &str = "stream";
+pub(super) const STREAM_PREFIX: &str = "stream";
 
 /// How keys begin that hold a value in a field of a hash, which expires as a key would.
-pub(super) const FIELD: &str = "field";
+pub(super) const FIELD_PREFIX: &str = "field";
 
 /// The words for a call on the value in the field `f`.
 fn field_words(key: &str, call: &Call) -> Option<Vec<String>> {
@@ -138,10 +138,10 @@ fn field_words(key: &str, call: &Call) -> Option<Vec<String>> {
 #[must_use]
 pub fn command(key: &str, call: &Call) -> Option<Command> {
     let number = |number: &u64| number.to_string();
-    let is_sorted = key.starts_with(SORTED);
-    let is_stream = key.starts_with(STREAM);
+    let is_sorted = key.starts_with(SORTED_PREFIX);
+    let is_stream = key.starts_with(STREAM_PREFIX);
     let words: Vec<String> = match call {
-        _ if key.starts_with(FIELD) => field_words(key, call)?,
+        _ if key.starts_with(FIELD_PREFIX) => field_words(key, call)?,
         Call::Add(value) if is_sorted => {
             vec!["ZADD".into(), key.into(), number(value), number(value)]
         }
@@ -185,11 +185,11 @@ pub(super) fn outcome(call: &Call, reply: Result<Reply, Error>) -> Outcome {
     match reply {
         Ok(reply) => answer(call, &reply)
             .map_or_else(|| Outcome::Unknown(format!("odd reply {reply:?}")), Outcome::Ok),
-        Err(error) => of_error(&error),
+        Err(error) => error_outcome(&error),
     }
 }
 
-pub(super) fn of_error(error: &Error) -> Outcome {
+pub(super) fn error_outcome(error: &Error) -> Outcome {
     let text = error.to_string();
     match effect(&text) {
         Effect::None => Outcome::Failed(text),

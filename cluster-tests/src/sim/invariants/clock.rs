@@ -9,9 +9,9 @@ use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
 use quorate::time::Timestamp;
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::Facts;
+use super::witnesses::Observation;
 
 /// The replicated clock of each process, where it is known.
 #[derive(Debug, Default)]
@@ -22,8 +22,8 @@ impl super::Rule for Rule {
         "replicated clock"
     }
 
-    fn before(&mut self, _facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        match &sighting.seen {
+    fn before(&mut self, _facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        match &obs.event {
             Seen::Opened(_) => _ = self.0.insert(node, Timestamp::ZERO),
             Seen::Installed(installed) => _ = self.0.insert(node, installed.now),
             Seen::Applied(applied) => {
@@ -33,7 +33,7 @@ impl super::Rule for Rule {
                 if deed.now != expected {
                     let mark = applied.logged.mark;
                     let now = deed.now;
-                    found.push(format!("behind {mark} the clock is {now:?}, not {expected:?}"));
+                    errors.push(format!("behind {mark} the clock is {now:?}, not {expected:?}"));
                 }
             }
             _ => {}
@@ -45,18 +45,18 @@ impl super::Rule for Rule {
 mod tests {
     use quorate::time::Timestamp;
 
-    use super::super::story::{Story, applied, entry, mark};
+    use super::super::fake_cluster::{FakeCluster, applied, entry, mark};
 
     #[test]
-    fn a_clock_that_does_not_follow_the_log_is_found() {
-        let mut story = Story::three();
+    fn detects_clock_ahead_of_log() {
+        let mut sim = FakeCluster::new();
         for host in 1..=3 {
-            story.write(host, &[entry(0, 1, 1), entry(1, 1, 1)]);
+            sim.write(host, &[entry(0, 1, 1), entry(1, 1, 1)]);
         }
-        story.commit(1, mark(1, 1, 1));
-        assert_eq!(story.apply(1, applied(0, 1, 1)), [""; 0]);
+        sim.commit(1, mark(1, 1, 1));
+        assert_eq!(sim.apply(1, applied(0, 1, 1)), [""; 0]);
         let mut ahead = applied(1, 1, 1);
         ahead.deed.as_mut().unwrap().now = Timestamp::from_millis(999_999);
-        assert_eq!(story.apply(1, ahead), ["replicated clock"]);
+        assert_eq!(sim.apply(1, ahead), ["replicated clock"]);
     }
 }

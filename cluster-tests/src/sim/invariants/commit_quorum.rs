@@ -7,9 +7,9 @@
 use quorate::consensus::witness::Seen;
 use quorate::ids::{FormationId, NodeId};
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::{Facts, is_quorum};
+use super::witnesses::Observation;
 
 /// Remembers nothing.
 #[derive(Debug, Default)]
@@ -20,28 +20,28 @@ impl super::Rule for Rule {
         "committed on a quorum"
     }
 
-    fn before(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        let Seen::Committed(upto) = &sighting.seen else { return };
-        let Some(known) = facts.nodes.get(&node) else { return };
-        if !known.formation.is_some() || known.is_between {
+    fn before(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let Seen::Committed(upto) = &obs.event else { return };
+        let Some(state) = facts.nodes.get(&node) else { return };
+        if !state.formation.is_some() || state.is_switching {
             return;
         }
-        let ledger = facts.formations.get(&known.formation);
+        let ledger = facts.formations.get(&state.formation);
         if ledger.and_then(|l| l.committed).is_some_and(|committed| committed.index >= upto.index) {
             return;
         }
         // A node that went on in another incarnation took along all that it had.
-        let is_heir = |of: FormationId| of == known.formation || of.follows(known.formation);
+        let descends = |of: FormationId| of == state.formation || of.follows(state.formation);
         let has = |voter: NodeId| {
-            let had = facts.former.get(&(known.formation, voter)).filter(|_| facts.may_split);
-            let voter = facts.nodes.get(&voter).filter(|v| is_heir(v.formation));
-            voter.into_iter().chain(had).any(|v| v.holds(*upto))
+            let former = facts.former.get(&(state.formation, voter)).filter(|_| facts.may_split);
+            let voter = facts.nodes.get(&voter).filter(|v| descends(v.formation));
+            voter.into_iter().chain(former).any(|v| v.holds(*upto))
         };
-        if !known.quorums().any(|quorums| is_quorum(quorums, has)) {
-            let voters: Vec<_> = known.quorums().collect();
+        if !state.quorums().any(|quorums| is_quorum(quorums, has)) {
+            let voters: Vec<_> = state.quorums().collect();
             let all = facts.nodes.iter().filter(|(id, _)| has(**id)).map(|(id, _)| id);
             let holders: Vec<_> = all.collect();
-            found.push(format!(
+            errors.push(format!(
                 "{upto} counts as committed; of voters {voters:?} {holders:?} have it"
             ));
         }
@@ -50,26 +50,22 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use super::super::story::{Story, entry, mark};
+    use super::super::fake_cluster::{FakeCluster, entry, mark};
 
     #[test]
-    fn a_commit_that_a_minority_has_is_found() {
-        let mut story = Story::three();
-        story.write(1, &[entry(1, 1, 1)]);
-        story.append(2, &[entry(1, 1, 1)]);
-        assert_eq!(
-            story.commit(1, mark(1, 1, 1)),
-            ["committed on a quorum"],
-            "2 has not synced it"
-        );
+    fn detects_commit_on_minority() {
+        let mut sim = FakeCluster::new();
+        sim.write(1, &[entry(1, 1, 1)]);
+        sim.append(2, &[entry(1, 1, 1)]);
+        assert_eq!(sim.commit(1, mark(1, 1, 1)), ["committed on a quorum"], "2 has not synced it");
     }
 
     #[test]
-    fn a_commit_that_a_majority_has_is_none() {
-        let mut story = Story::three();
-        story.write(1, &[entry(1, 1, 1)]);
-        story.write(3, &[entry(1, 1, 1)]);
-        assert_eq!(story.commit(1, mark(1, 1, 1)), [""; 0]);
-        assert_eq!(story.commit(3, mark(1, 1, 1)), [""; 0]);
+    fn accepts_commit_on_majority() {
+        let mut sim = FakeCluster::new();
+        sim.write(1, &[entry(1, 1, 1)]);
+        sim.write(3, &[entry(1, 1, 1)]);
+        assert_eq!(sim.commit(1, mark(1, 1, 1)), [""; 0]);
+        assert_eq!(sim.commit(3, mark(1, 1, 1)), [""; 0]);
     }
 }

@@ -6,9 +6,9 @@
 use quorate::consensus::witness::{Mark, Seen};
 use quorate::ids::NodeId;
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::{Facts, Ledger};
+use super::witnesses::Observation;
 
 /// Remembers nothing.
 #[derive(Debug, Default)]
@@ -25,29 +25,29 @@ impl super::Rule for Rule {
         "committed stays"
     }
 
-    fn before(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        let Some((known, ledger)) = facts.member(node) else { return };
-        match &sighting.seen {
+    fn before(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let Some((state, ledger)) = facts.member(node) else { return };
+        match &obs.event {
             Seen::Committed(upto) => {
                 let other = committed_at(ledger, upto.index).filter(|other| other != upto);
                 if let Some(other) = other {
-                    found.push(format!("{upto} counts as committed, and elsewhere {other}"));
+                    errors.push(format!("{upto} counts as committed, and elsewhere {other}"));
                 }
             }
             Seen::Installed(installed) => {
                 let Some(last) = installed.last else { return };
                 let other = committed_at(ledger, last.index).filter(|other| *other != last);
                 if let Some(other) = other {
-                    found.push(format!("a snapshot ends with {last}, and {other} is committed"));
+                    errors.push(format!("a snapshot ends with {last}, and {other} is committed"));
                 }
             }
             Seen::Truncated(from) => {
                 let end = ledger.committed.map_or(0, |committed| committed.index);
-                let gone = known.log.range(from..).take_while(|(index, _)| **index <= end);
-                let lost = gone.map(|(_, logged)| logged.mark);
+                let truncated = state.log.range(from..).take_while(|(index, _)| **index <= end);
+                let lost = truncated.map(|(_, logged)| logged.mark);
                 let mut lost = lost.filter(|mark| committed_at(ledger, mark.index) == Some(*mark));
                 if let Some(first) = lost.next() {
-                    found.push(format!("it truncated {first}, which was committed"));
+                    errors.push(format!("it truncated {first}, which was committed"));
                 }
             }
             _ => {}
@@ -59,27 +59,27 @@ impl super::Rule for Rule {
 mod tests {
     use quorate::consensus::witness::Seen;
 
-    use super::super::story::{Story, entry, mark};
+    use super::super::fake_cluster::{FakeCluster, entry, mark};
 
-    fn story() -> Story {
-        let mut story = Story::three();
-        story.write(1, &[entry(1, 1, 1)]);
-        story.write(2, &[entry(1, 1, 1), entry(2, 1, 1)]);
-        assert_eq!(story.commit(1, mark(1, 1, 1)), [""; 0]);
-        story
+    fn fixture() -> FakeCluster {
+        let mut sim = FakeCluster::new();
+        sim.write(1, &[entry(1, 1, 1)]);
+        sim.write(2, &[entry(1, 1, 1), entry(2, 1, 1)]);
+        assert_eq!(sim.commit(1, mark(1, 1, 1)), [""; 0]);
+        sim
     }
 
     #[test]
-    fn a_committed_entry_that_is_truncated_is_found() {
-        let mut story = story();
-        assert_eq!(story.say(2, Seen::Truncated(2)), [""; 0], "this one was not committed");
-        assert_eq!(story.say(2, Seen::Truncated(1)), ["committed stays"]);
+    fn detects_truncated_commit() {
+        let mut sim = fixture();
+        assert_eq!(sim.emit(2, Seen::Truncated(2)), [""; 0], "this one was not committed");
+        assert_eq!(sim.emit(2, Seen::Truncated(1)), ["committed stays"]);
     }
 
     #[test]
-    fn two_committed_entries_of_one_index_are_found() {
-        let mut story = story();
-        story.write(3, &[entry(1, 2, 3)]);
-        assert_eq!(story.commit(3, mark(1, 2, 3)), ["committed stays"]);
+    fn detects_conflicting_commits() {
+        let mut sim = fixture();
+        sim.write(3, &[entry(1, 2, 3)]);
+        assert_eq!(sim.commit(3, mark(1, 2, 3)), ["committed stays"]);
     }
 }

@@ -7,17 +7,17 @@
 use quorate::consensus::witness::{Opened, Seen};
 use quorate::ids::NodeId;
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::{Facts, NodeFacts};
+use super::witnesses::Observation;
 
 /// Remembers nothing.
 #[derive(Debug, Default)]
 pub(super) struct Rule;
 
-fn compare(before: &NodeFacts, opened: &Opened, found: &mut Found) {
+fn check_recovered(before: &NodeFacts, opened: &Opened, errors: &mut Violations) {
     if before.vote > opened.vote {
-        found.push(format!(
+        errors.push(format!(
             "it came back with the vote {:?}, and had {:?}",
             opened.vote, before.vote
         ));
@@ -25,17 +25,17 @@ fn compare(before: &NodeFacts, opened: &Opened, found: &mut Found) {
     let reached = opened.snapshot.or(opened.purged).map(|mark| mark.index);
     if before.snapshot.map(|mark| mark.index) > reached {
         let (had, has) = (before.snapshot, opened.snapshot);
-        found.push(format!("it came back with the snapshot {has:?}, and had {had:?}"));
+        errors.push(format!("it came back with the snapshot {has:?}, and had {had:?}"));
     }
     let purged = opened.purged.map(|mark| mark.index);
     let durable = before.log.range(..=before.durable);
-    let asked = durable.filter(|(index, _)| purged.is_none_or(|purged| **index > purged));
+    let required = durable.filter(|(index, _)| purged.is_none_or(|purged| **index > purged));
     let first = opened.entries.first().map_or(0, |first| first.mark.index);
-    for (index, logged) in asked {
-        let place = index.checked_sub(first).and_then(|place| usize::try_from(place).ok());
-        let back = place.and_then(|place| opened.entries.get(place));
-        if back.map(|back| (back.mark, back.digest)) != Some((logged.mark, logged.digest)) {
-            found.push(format!("it came back without {}, which it had synced", logged.mark));
+    for (index, logged) in required {
+        let offset = index.checked_sub(first).and_then(|offset| usize::try_from(offset).ok());
+        let entry = offset.and_then(|offset| opened.entries.get(offset));
+        if entry.map(|entry| (entry.mark, entry.digest)) != Some((logged.mark, logged.digest)) {
+            errors.push(format!("it came back without {}, which it had synced", logged.mark));
             return;
         }
     }
@@ -46,11 +46,11 @@ impl super::Rule for Rule {
         "durability"
     }
 
-    fn before(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        let Seen::Opened(opened) = &sighting.seen else { return };
-        let before = facts.nodes.get(&node).filter(|before| !before.is_between);
+    fn before(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let Seen::Opened(opened) = &obs.event else { return };
+        let before = facts.nodes.get(&node).filter(|before| !before.is_switching);
         if let Some(before) = before {
-            compare(before, opened, found);
+            check_recovered(before, opened, errors);
         }
     }
 }
@@ -59,7 +59,7 @@ impl super::Rule for Rule {
 mod tests {
     use quorate::consensus::witness::Opened;
 
-    use super::super::story::{Story, ballot, entry, node};
+    use super::super::fake_cluster::{FakeCluster, ballot, entry, node};
 
     fn opened(entries: u64, term: u64) -> Opened {
         Opened {
@@ -72,23 +72,23 @@ mod tests {
         }
     }
 
-    fn story() -> Story {
-        let mut story = Story::three();
-        story.vote(1, ballot(3, 1, false));
-        story.write(1, &[entry(0, 1, 1), entry(1, 1, 1)]);
-        story.append(1, &[entry(2, 1, 1)]);
-        story
+    fn fixture() -> FakeCluster {
+        let mut sim = FakeCluster::new();
+        sim.vote(1, ballot(3, 1, false));
+        sim.write(1, &[entry(0, 1, 1), entry(1, 1, 1)]);
+        sim.append(1, &[entry(2, 1, 1)]);
+        sim
     }
 
     #[test]
-    fn what_was_synced_must_be_there_and_the_rest_need_not() {
-        assert_eq!(story().open(1, opened(2, 3)), [""; 0]);
-        assert_eq!(story().open(1, opened(3, 3)), [""; 0]);
-        assert_eq!(story().open(1, opened(1, 3)), ["durability"]);
+    fn only_synced_entries_must_survive() {
+        assert_eq!(fixture().restart(1, opened(2, 3)), [""; 0]);
+        assert_eq!(fixture().restart(1, opened(3, 3)), [""; 0]);
+        assert_eq!(fixture().restart(1, opened(1, 3)), ["durability"]);
     }
 
     #[test]
-    fn a_vote_that_is_forgotten_is_found() {
-        assert!(story().open(1, opened(2, 2)).contains(&"durability"));
+    fn detects_forgotten_vote() {
+        assert!(fixture().restart(1, opened(2, 2)).contains(&"durability"));
     }
 }

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate::consensus::witness::Seen;
 use quorate::ids::{FormationId, NodeId};
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::{Facts, is_quorum};
+use super::witnesses::Observation;
 
 /// Votes for elections longer ago are forgotten.
 const ELECTIONS_MAX: usize = 1_000;
@@ -26,22 +26,22 @@ impl super::Rule for Rule {
         "election safety"
     }
 
-    fn after(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        let vote = match &sighting.seen {
+    fn after(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let vote = match &obs.event {
             Seen::Voted(vote) | Seen::StartedOver(_, vote) => *vote,
             _ => return,
         };
-        let Some((known, _)) = facts.member(node) else { return };
-        let given = self.0.entry((known.formation, vote.term, vote.node)).or_default();
-        given.insert(node);
+        let Some((state, _)) = facts.member(node) else { return };
+        let granted = self.0.entry((state.formation, vote.term, vote.node)).or_default();
+        granted.insert(node);
         let is_won = vote.is_elected && vote.node == node;
-        let is_backed = || {
-            let has = |voter| given.contains(&voter);
-            known.quorums().any(|quorums| is_quorum(quorums, has))
+        let has_quorum = || {
+            let has = |voter| granted.contains(&voter);
+            state.quorums().any(|quorums| is_quorum(quorums, has))
         };
-        if is_won && !is_backed() {
-            let voters: Vec<_> = known.quorums().collect();
-            found.push(format!("{vote} was elected by {given:?}, of voters {voters:?}"));
+        if is_won && !has_quorum() {
+            let voters: Vec<_> = state.quorums().collect();
+            errors.push(format!("{vote} was elected by {granted:?}, of voters {voters:?}"));
         }
         while self.0.len() > ELECTIONS_MAX {
             self.0.pop_first();
@@ -51,21 +51,21 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use super::super::story::{Story, ballot};
+    use super::super::fake_cluster::{FakeCluster, ballot};
 
     #[test]
-    fn a_leader_without_a_quorum_is_found() {
-        let mut story = Story::three();
-        story.vote(1, ballot(5, 1, false));
-        assert_eq!(story.vote(1, ballot(5, 1, true)), ["election safety"]);
+    fn detects_leader_without_quorum() {
+        let mut sim = FakeCluster::new();
+        sim.vote(1, ballot(5, 1, false));
+        assert_eq!(sim.vote(1, ballot(5, 1, true)), ["election safety"]);
     }
 
     #[test]
-    fn a_leader_of_a_quorum_is_none() {
-        let mut story = Story::three();
-        story.vote(1, ballot(5, 1, false));
-        story.vote(2, ballot(5, 1, false));
-        assert_eq!(story.vote(1, ballot(5, 1, true)), [""; 0]);
-        assert_eq!(story.vote(3, ballot(5, 1, true)), [""; 0], "a follower learns of it");
+    fn accepts_leader_with_quorum() {
+        let mut sim = FakeCluster::new();
+        sim.vote(1, ballot(5, 1, false));
+        sim.vote(2, ballot(5, 1, false));
+        assert_eq!(sim.vote(1, ballot(5, 1, true)), [""; 0]);
+        assert_eq!(sim.vote(3, ballot(5, 1, true)), [""; 0], "a follower learns of it");
     }
 }

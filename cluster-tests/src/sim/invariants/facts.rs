@@ -12,13 +12,13 @@ use quorate::ids::{FormationId, NodeId};
 use quorate::keyspace::Event;
 
 use super::super::view::{HostView, View};
-use super::eyes::Sighting;
+use super::witnesses::Observation;
 
 /// Of the oldest entries of an incarnation, more than so many are forgotten.
 const ENTRIES_MAX: usize = 400_000;
 
 /// For so long after a process has ended something may be done for its sake.
-const LATE_MAX: Duration = Duration::from_secs(5);
+const DEATH_GRACE: Duration = Duration::from_secs(5);
 
 /// Sets of voters of which each must have a majority.
 pub(super) type Quorums = Vec<BTreeSet<NodeId>>;
@@ -38,7 +38,7 @@ pub(super) struct NodeFacts {
     /// Whether a process of it runs whose witness has spoken.
     pub(super) formation: FormationId,
     /// Its engine is being replaced: what it applies is the beginning of another incarnation.
-    pub(super) is_between: bool,
+    pub(super) is_switching: bool,
     pub(super) vote: Option<Ballot>,
     pub(super) log: BTreeMap<u64, Logged>,
     /// The last entry that is gone from the beginning.
@@ -60,7 +60,7 @@ impl NodeFacts {
         Self {
             host,
             formation: FormationId::NONE,
-            is_between: false,
+            is_switching: false,
             vote: None,
             log: BTreeMap::new(),
             base: None,
@@ -89,11 +89,10 @@ impl NodeFacts {
 
     /// Tells whether it has this very entry for good, as far as it has said.
     pub(super) fn holds(&self, mark: Mark) -> bool {
-        let is_behind = |upto: Option<Mark>| upto.is_some_and(|upto| upto.index >= mark.index);
+        let covers = |upto: Option<Mark>| upto.is_some_and(|upto| upto.index >= mark.index);
         let is_logged = self.log.get(&mark.index).is_some_and(|logged| logged.mark == mark);
         (is_logged && self.durable >= mark.index)
-            || (!self.log.contains_key(&mark.index)
-                && (is_behind(self.base) || is_behind(self.snapshot)))
+            || (!self.log.contains_key(&mark.index) && (covers(self.base) || covers(self.snapshot)))
     }
 
     /// Who decides now, and who did before that.
@@ -101,17 +100,17 @@ impl NodeFacts {
         self.voters.values().rev().take(2)
     }
 
-    fn opened(&mut self, opened: &Opened) {
-        let base = opened.purged;
+    fn reopen(&mut self, reopen: &Opened) {
+        let base = reopen.purged;
         *self = Self {
             formation: self.formation,
-            vote: opened.vote,
-            committed: opened.committed,
-            snapshot: opened.snapshot,
+            vote: reopen.vote,
+            committed: reopen.committed,
+            snapshot: reopen.snapshot,
             base,
             ..Self::new(self.host)
         };
-        self.append(&opened.entries);
+        self.append(&reopen.entries);
         self.durable = self.last().map_or(0, |last| last.index);
     }
 
@@ -134,7 +133,7 @@ impl NodeFacts {
     }
 
     fn install(&mut self, installed: &Installed) {
-        self.sessions = installed.sessions.iter().map(|kept| kept.node).collect();
+        self.sessions = installed.sessions.iter().map(|session| session.node).collect();
         self.applied = installed.last;
         self.snapshot = self.snapshot.max_by_index(installed.last);
         self.committed = self.committed.max_by_index(installed.last);
@@ -158,14 +157,14 @@ impl NodeFacts {
         self.voters.insert(upto.index, vec![BTreeSet::from([node])]);
     }
 
-    fn update(&mut self, node: NodeId, seen: &Seen) {
-        match seen {
-            Seen::Opened(opened) => self.opened(opened),
+    fn update(&mut self, node: NodeId, event: &Seen) {
+        match event {
+            Seen::Opened(opened) => self.reopen(opened),
             Seen::Formation(formation) => {
                 self.formation = *formation;
-                self.is_between = false;
+                self.is_switching = false;
             }
-            Seen::EngineStopped => self.is_between = true,
+            Seen::EngineStopped => self.is_switching = true,
             Seen::Voted(vote) => self.vote = Some(*vote),
             Seen::Appended(entries) => self.append(entries),
             Seen::Durable(last) => self.durable = self.durable.max(last.index),
@@ -181,7 +180,7 @@ impl NodeFacts {
             }
             Seen::Committed(upto) => self.committed = Some(*upto),
             Seen::StartedOver(upto, vote) => self.start_over(node, *upto, *vote),
-            Seen::Cleared => *self = Self { is_between: true, ..Self::new(self.host) },
+            Seen::Cleared => *self = Self { is_switching: true, ..Self::new(self.host) },
             Seen::Applied(applied) => self.apply(applied),
             Seen::Installed(installed) => self.install(installed),
             Seen::SnapshotBuilt(last) => self.snapshot = self.snapshot.max_by_index(*last),
@@ -200,7 +199,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn of(applied: &Applied) -> Self {
+    pub(super) fn new(applied: &Applied) -> Self {
         let Logged { mark, digest, .. } = applied.logged;
         let outcome = |deed: &quorate::consensus::witness::Deed| {
             (deed.replies, deed.now.as_millis(), deed.revision.1)
@@ -229,12 +228,12 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    fn commit(&mut self, upto: Mark, under: Option<Ballot>) {
+    fn commit(&mut self, upto: Mark, leader: Option<Ballot>) {
         if self.committed.is_some_and(|committed| committed.index >= upto.index) {
             return;
         }
         self.committed = Some(upto);
-        if let Some(vote) = under {
+        if let Some(vote) = leader {
             self.by_leader.insert((vote.term, vote.node), upto);
         }
     }
@@ -259,20 +258,20 @@ pub(super) struct Facts {
 
 impl Facts {
     /// The node that a sighting is of.
-    pub(super) fn node(&self, sighting: &Sighting) -> Option<NodeId> {
-        if let Seen::Opened(opened) = &sighting.seen {
+    pub(super) fn node(&self, obs: &Observation) -> Option<NodeId> {
+        if let Seen::Opened(opened) = &obs.event {
             return Some(opened.node);
         }
-        self.processes.get(&(sighting.host, sighting.starts)).copied()
+        self.processes.get(&(obs.host, obs.starts)).copied()
     }
 
     /// Notes the time, and whose process has ended or leaves.
-    pub(super) fn look(&mut self, view: &View<'_>) {
+    pub(super) fn track_absences(&mut self, view: &View<'_>) {
         let before = std::mem::replace(&mut self.now, view.now);
         let stays = |host: &&HostView<'_>| !host.is_ending;
-        let there: BTreeSet<_> =
+        let present: BTreeSet<_> =
             view.hosts.iter().filter(stays).filter_map(|host| Some(host.node?.id())).collect();
-        for node in self.nodes.keys().filter(|node| !there.contains(node)) {
+        for node in self.nodes.keys().filter(|node| !present.contains(node)) {
             let absences = self.absences.entry(*node).or_default();
             match absences.last_mut() {
                 Some((_, until)) if *until == before => *until = view.now,
@@ -283,14 +282,14 @@ impl Facts {
 
     /// Notes that a node's process has ended.
     #[cfg(test)]
-    pub(super) fn note_end(&mut self, node: NodeId) {
+    pub(super) fn record_exit(&mut self, node: NodeId) {
         self.absences.entry(node).or_default().push((self.now, self.now));
     }
 
     /// Tells whether what was done to a node then may have been for a process of it that was gone.
     pub(super) fn may_be_gone(&self, node: NodeId, then: Duration) -> bool {
         let is_near = |(from, until): &(Duration, Duration)| {
-            *from <= then && then.saturating_sub(*until) < LATE_MAX
+            *from <= then && then.saturating_sub(*until) < DEATH_GRACE
         };
         self.absences.get(&node).is_some_and(|absences| absences.iter().any(is_near))
     }
@@ -298,32 +297,31 @@ impl Facts {
     /// Of a node that takes part in an incarnation, its facts and those of the incarnation.
     pub(super) fn member(&self, node: NodeId) -> Option<(&NodeFacts, &Ledger)> {
         let facts = self.nodes.get(&node)?;
-        let is_in = facts.formation.is_some() && !facts.is_between;
+        let is_in = facts.formation.is_some() && !facts.is_switching;
         Some((facts, is_in.then(|| self.formations.get(&facts.formation)).flatten()?))
     }
 
     /// Takes a sighting in.
-    pub(super) fn update(&mut self, node: NodeId, sighting: &Sighting) {
-        let Sighting { host, starts, seen } = sighting;
-        if let Seen::Opened(_) = seen {
+    pub(super) fn update(&mut self, node: NodeId, obs: &Observation) {
+        let Observation { host, starts, event } = obs;
+        if let Seen::Opened(_) = event {
             self.processes.insert((*host, *starts), node);
         }
         let facts = self.nodes.entry(node).or_insert_with(|| NodeFacts::new(*host));
         facts.host = *host;
         let before = facts.formation;
-        if matches!(seen, Seen::Cleared | Seen::StartedOver(..)) && facts.last().is_some() {
+        if matches!(event, Seen::Cleared | Seen::StartedOver(..)) && facts.last().is_some() {
             self.former.insert((before, node), facts.clone());
         }
-        facts.update(node, seen);
-        if !facts.formation.is_some() || facts.is_between {
+        facts.update(node, event);
+        if !facts.formation.is_some() || facts.is_switching {
             return;
         }
-        let own = facts.formation;
-        if !self.formations.contains_key(&own) {
-            let (mut history, end) = (own, facts.last().map_or(0, |last| last.index));
-            if let Some(parent) = self.formations.get_mut(&before).filter(|_| own.succeeds(before))
-            {
-                parent.successor = Some((own, end));
+        let id = facts.formation;
+        if !self.formations.contains_key(&id) {
+            let (mut history, end) = (id, facts.last().map_or(0, |last| last.index));
+            if let Some(parent) = self.formations.get_mut(&before).filter(|_| id.succeeds(before)) {
+                parent.successor = Some((id, end));
                 if parent.committed.is_none_or(|committed| committed.index <= end) {
                     history = parent.history;
                 }
@@ -331,16 +329,16 @@ impl Facts {
             // A node tells of its new incarnation before it drops its log.
             let parent_voters = facts.quorums().next().cloned();
             let ledger = Ledger { history, parent: before, parent_voters, ..Ledger::default() };
-            self.formations.insert(own, ledger);
+            self.formations.insert(id, ledger);
         }
-        let ledger = self.formations.entry(own).or_default();
-        match seen {
+        let ledger = self.formations.entry(id).or_default();
+        match event {
             Seen::Committed(upto) => ledger.commit(*upto, facts.vote),
             Seen::Applied(applied) => {
                 ledger
                     .entries
                     .entry(applied.logged.mark.index)
-                    .or_insert_with(|| Record::of(applied));
+                    .or_insert_with(|| Record::new(applied));
                 while ledger.entries.len() > ENTRIES_MAX {
                     ledger.entries.pop_first();
                 }
@@ -351,11 +349,11 @@ impl Facts {
 }
 
 /// The later of two places, by index.
-pub(super) trait Later {
+pub(super) trait MaxByIndex {
     fn max_by_index(self, other: Self) -> Self;
 }
 
-impl Later for Option<Mark> {
+impl MaxByIndex for Option<Mark> {
     fn max_by_index(self, other: Self) -> Self {
         match (self, other) {
             (Some(one), Some(two)) => Some(if two.index > one.index { two } else { one }),

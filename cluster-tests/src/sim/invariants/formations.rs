@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use quorate::consensus::witness::Seen;
 use quorate::ids::{FormationId, NodeId};
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::Facts;
+use super::witnesses::Observation;
 
 /// The incarnations that count.
 #[derive(Debug, Default)]
@@ -22,19 +22,19 @@ impl super::Rule for Rule {
         "one cluster"
     }
 
-    fn after(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        let Seen::Committed(_) = &sighting.seen else { return };
-        let Some((known, _)) = facts.member(node) else { return };
-        let own = known.formation;
-        if !self.0.insert(own) {
+    fn after(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let Seen::Committed(_) = &obs.event else { return };
+        let Some((state, _)) = facts.member(node) else { return };
+        let current = state.formation;
+        if !self.0.insert(current) {
             return;
         }
         let is_rival = |other: &&FormationId| {
-            let is_of_branch = own.next(0).succeeds(**other);
-            **other != own && other.epoch == own.epoch && (is_of_branch || !facts.may_split)
+            let same_branch = current.next(0).succeeds(**other);
+            **other != current && other.epoch == current.epoch && (same_branch || !facts.may_split)
         };
         if let Some(first) = self.0.iter().find(is_rival) {
-            found.push(format!("formation {own} goes on beside {first}"));
+            errors.push(format!("formation {current} goes on beside {first}"));
         }
     }
 }
@@ -44,17 +44,17 @@ mod tests {
     use quorate::consensus::witness::Seen;
     use quorate::ids::FormationId;
 
-    use super::super::story::{Story, entry, mark};
+    use super::super::fake_cluster::{FakeCluster, entry, mark};
 
     #[test]
-    fn two_clusters_are_found() {
-        let mut story = Story::three();
-        story.say(3, Seen::Formation(FormationId::first(99)));
-        story.say(3, Seen::Appended(vec![entry(0, 1, 3)]));
+    fn detects_two_clusters() {
+        let mut sim = FakeCluster::new();
+        sim.emit(3, Seen::Formation(FormationId::first(99)));
+        sim.emit(3, Seen::Appended(vec![entry(0, 1, 3)]));
         for host in 1..=2 {
-            story.write(host, &[entry(0, 1, 1)]);
+            sim.write(host, &[entry(0, 1, 1)]);
         }
-        assert_eq!(story.commit(1, mark(0, 1, 1)), [""; 0]);
-        assert!(story.commit(3, mark(0, 1, 3)).contains(&"one cluster"));
+        assert_eq!(sim.commit(1, mark(0, 1, 1)), [""; 0]);
+        assert!(sim.commit(3, mark(0, 1, 3)).contains(&"one cluster"));
     }
 }

@@ -6,9 +6,9 @@
 use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
 
-use super::Found;
-use super::eyes::Sighting;
-use super::facts::{Facts, Later as _};
+use super::Violations;
+use super::facts::{Facts, MaxByIndex as _};
+use super::witnesses::Observation;
 
 /// Remembers nothing.
 #[derive(Debug, Default)]
@@ -19,20 +19,20 @@ impl super::Rule for Rule {
         "leader completeness"
     }
 
-    fn after(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        let Seen::Voted(vote) = &sighting.seen else { return };
+    fn after(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let Seen::Voted(vote) = &obs.event else { return };
         if !vote.is_elected || vote.node != node {
             return;
         }
-        let Some((known, ledger)) = facts.member(node) else { return };
+        let Some((state, ledger)) = facts.member(node) else { return };
         let earlier = ledger.by_leader.range(..(vote.term, vote.node));
         let committed = earlier.fold(None, |last, (_, mark)| last.max_by_index(Some(*mark)));
         let Some(committed) = committed else { return };
-        let is_forgotten = known.base.max_by_index(known.snapshot);
-        let is_covered = is_forgotten.is_some_and(|upto| upto.index >= committed.index);
-        if known.mark_at(committed.index) != Some(committed) && !is_covered {
-            let last = known.last();
-            found.push(format!(
+        let compacted = state.base.max_by_index(state.snapshot);
+        let is_covered = compacted.is_some_and(|upto| upto.index >= committed.index);
+        if state.mark_at(committed.index) != Some(committed) && !is_covered {
+            let last = state.last();
+            errors.push(format!(
                 "{vote} lacks {committed}, which was committed; it ends at {last:?}"
             ));
         }
@@ -41,34 +41,34 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use super::super::story::{Story, ballot, entry, mark};
+    use super::super::fake_cluster::{FakeCluster, ballot, entry, mark};
 
     /// Node 1 leads in term 1 and has committed its entry with node 2.
-    fn story() -> Story {
-        let mut story = Story::three();
+    fn fixture() -> FakeCluster {
+        let mut sim = FakeCluster::new();
         for host in 1..=3 {
-            story.vote(host, ballot(1, 1, false));
+            sim.vote(host, ballot(1, 1, false));
         }
-        story.vote(1, ballot(1, 1, true));
-        story.write(1, &[entry(1, 1, 1)]);
-        story.write(2, &[entry(1, 1, 1)]);
-        assert_eq!(story.commit(1, mark(1, 1, 1)), [""; 0]);
-        story
+        sim.vote(1, ballot(1, 1, true));
+        sim.write(1, &[entry(1, 1, 1)]);
+        sim.write(2, &[entry(1, 1, 1)]);
+        assert_eq!(sim.commit(1, mark(1, 1, 1)), [""; 0]);
+        sim
     }
 
     #[test]
-    fn a_leader_without_a_committed_entry_is_found() {
-        let mut story = story();
-        story.vote(3, ballot(2, 3, false));
-        story.vote(2, ballot(2, 3, false));
-        assert_eq!(story.vote(3, ballot(2, 3, true)), ["leader completeness"]);
+    fn detects_leader_missing_a_committed_entry() {
+        let mut sim = fixture();
+        sim.vote(3, ballot(2, 3, false));
+        sim.vote(2, ballot(2, 3, false));
+        assert_eq!(sim.vote(3, ballot(2, 3, true)), ["leader completeness"]);
     }
 
     #[test]
-    fn a_leader_that_has_it_is_none() {
-        let mut story = story();
-        story.vote(3, ballot(2, 2, false));
-        story.vote(2, ballot(2, 2, false));
-        assert_eq!(story.vote(2, ballot(2, 2, true)), [""; 0]);
+    fn accepts_complete_leader() {
+        let mut sim = fixture();
+        sim.vote(3, ballot(2, 2, false));
+        sim.vote(2, ballot(2, 2, false));
+        assert_eq!(sim.vote(2, ballot(2, 2, true)), [""; 0]);
     }
 }

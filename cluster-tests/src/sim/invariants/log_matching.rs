@@ -8,41 +8,41 @@ use std::collections::BTreeMap;
 use quorate::consensus::witness::{Logged, Mark, Seen};
 use quorate::ids::{FormationId, NodeId};
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::{Facts, NodeFacts};
+use super::witnesses::Observation;
 
 /// Of the oldest entries, more than so many are forgotten.
 const ENTRIES_MAX: usize = 400_000;
 
 #[derive(Debug)]
-struct First {
+struct FirstCopy {
     digest: u64,
     /// The entry before it, where that was known.
-    before: Option<Mark>,
+    prev: Option<Mark>,
 }
 
 /// Each entry as it was first seen, by incarnation, index, term and leader.
 #[derive(Debug, Default)]
-pub(super) struct Rule(BTreeMap<(FormationId, u64, u64, NodeId), First>);
+pub(super) struct Rule(BTreeMap<(FormationId, u64, u64, NodeId), FirstCopy>);
 
 impl Rule {
-    fn check(&mut self, known: &NodeFacts, logged: &Logged, found: &mut Found) {
+    fn check(&mut self, state: &NodeFacts, logged: &Logged, errors: &mut Violations) {
         let Logged { mark, digest, .. } = logged;
-        let before = mark.index.checked_sub(1).and_then(|before| known.mark_at(before));
-        if mark.index > 0 && before.is_none() {
-            found.push(format!("its log has {mark} and not the entry before it"));
+        let prev = mark.index.checked_sub(1).and_then(|prev| state.mark_at(prev));
+        if mark.index > 0 && prev.is_none() {
+            errors.push(format!("its log has {mark} and not the entry before it"));
         }
-        let place = (known.formation, mark.index, mark.term, mark.leader);
-        let first = self.0.entry(place).or_insert(First { digest: *digest, before });
+        let key = (state.formation, mark.index, mark.term, mark.leader);
+        let first = self.0.entry(key).or_insert(FirstCopy { digest: *digest, prev });
         if first.digest != *digest {
-            found.push(format!("the entry {mark} differs from another of this name"));
+            errors.push(format!("the entry {mark} differs from another of this name"));
         }
-        match (first.before, before) {
+        match (first.prev, prev) {
             (Some(one), Some(two)) if one != two => {
-                found.push(format!("{mark} stands behind {two}, and elsewhere behind {one}"));
+                errors.push(format!("{mark} stands behind {two}, and elsewhere behind {one}"));
             }
-            _ => first.before = first.before.or(before),
+            _ => first.prev = first.prev.or(prev),
         }
         while self.0.len() > ENTRIES_MAX {
             self.0.pop_first();
@@ -55,14 +55,14 @@ impl super::Rule for Rule {
         "log matching"
     }
 
-    fn after(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        let Some((known, _)) = facts.member(node) else { return };
-        match &sighting.seen {
+    fn after(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let Some((state, _)) = facts.member(node) else { return };
+        match &obs.event {
             Seen::Appended(entries) => {
-                entries.iter().for_each(|logged| self.check(known, logged, found));
+                entries.iter().for_each(|logged| self.check(state, logged, errors));
             }
             Seen::Formation(_) => {
-                known.log.values().for_each(|logged| self.check(known, logged, found));
+                state.log.values().for_each(|logged| self.check(state, logged, errors));
             }
             _ => {}
         }
@@ -71,25 +71,25 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use super::super::story::{Story, entry, mark};
+    use super::super::fake_cluster::{FakeCluster, entry, mark};
 
     #[test]
-    fn entries_of_one_name_that_differ_are_found() {
-        let mut story = Story::three();
-        assert_eq!(story.append(1, &[entry(1, 1, 1)]), [""; 0]);
-        assert_eq!(story.append(2, &[entry(1, 1, 1)]), [""; 0]);
+    fn detects_different_entries_with_one_id() {
+        let mut sim = FakeCluster::new();
+        assert_eq!(sim.append(1, &[entry(1, 1, 1)]), [""; 0]);
+        assert_eq!(sim.append(2, &[entry(1, 1, 1)]), [""; 0]);
         let mut other = entry(1, 1, 1);
         other.digest += 1;
-        assert_eq!(story.append(3, &[other]), ["log matching"]);
+        assert_eq!(sim.append(3, &[other]), ["log matching"]);
     }
 
     #[test]
-    fn an_entry_behind_another_one_or_none_is_found() {
-        let mut story = Story::three();
-        story.append(1, &[entry(1, 1, 1), entry(2, 2, 2)]);
+    fn detects_wrong_or_missing_predecessor() {
+        let mut sim = FakeCluster::new();
+        sim.append(1, &[entry(1, 1, 1), entry(2, 2, 2)]);
         assert_eq!(mark(2, 2, 2), entry(2, 2, 2).mark);
-        story.append(2, &[entry(1, 3, 1)]);
-        assert_eq!(story.append(2, &[entry(2, 2, 2)]), ["log matching"]);
-        assert_eq!(story.append(3, &[entry(2, 2, 2)]), ["log matching"]);
+        sim.append(2, &[entry(1, 3, 1)]);
+        assert_eq!(sim.append(2, &[entry(2, 2, 2)]), ["log matching"]);
+        assert_eq!(sim.append(3, &[entry(2, 2, 2)]), ["log matching"]);
     }
 }

@@ -10,8 +10,9 @@ mod commit_quorum;
 mod committed;
 mod durability;
 mod election;
-mod eyes;
 mod facts;
+#[cfg(test)]
+mod fake_cluster;
 mod formations;
 mod leader_completeness;
 mod log_matching;
@@ -22,10 +23,9 @@ mod silence;
 mod soundness;
 mod state_hash;
 mod state_machine;
-#[cfg(test)]
-mod story;
 mod succession;
 mod vote;
+mod witnesses;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,9 +33,9 @@ use std::time::Duration;
 use quorate::consensus::witness::Mark;
 use quorate::ids::{FormationId, NodeId};
 
-pub use self::eyes::Eyes;
-use self::eyes::Sighting;
 use self::facts::{Facts, is_quorum};
+use self::witnesses::Observation;
+pub use self::witnesses::Witnesses;
 use super::view::View;
 
 /// More findings than this say nothing new.
@@ -63,7 +63,7 @@ impl std::fmt::Display for Finding {
 
 /// Where a node stands that has a state.
 #[derive(Debug)]
-pub struct Standing<'a> {
+pub struct NodeState<'a> {
     /// Its incarnation.
     pub formation: FormationId,
     /// The earliest incarnation from which its own descends without a branch or the loss of a
@@ -78,7 +78,7 @@ pub struct Standing<'a> {
 }
 
 /// What one invariant finds wrong.
-type Found = Vec<String>;
+type Violations = Vec<String>;
 
 /// One invariant.
 trait Rule: std::fmt::Debug {
@@ -86,20 +86,34 @@ trait Rule: std::fmt::Debug {
     fn name(&self) -> &'static str;
 
     /// Judges what a node did, by what was known before.
-    fn before(&mut self, _facts: &Facts, _node: NodeId, _sighting: &Sighting, _found: &mut Found) {}
+    fn before(
+        &mut self,
+        _facts: &Facts,
+        _node: NodeId,
+        _obs: &Observation,
+        _errors: &mut Violations,
+    ) {
+    }
 
     /// Judges what is known of a node after it did something.
-    fn after(&mut self, _facts: &Facts, _node: NodeId, _sighting: &Sighting, _found: &mut Found) {}
+    fn after(
+        &mut self,
+        _facts: &Facts,
+        _node: NodeId,
+        _obs: &Observation,
+        _errors: &mut Violations,
+    ) {
+    }
 }
 
 /// All invariants, and what they have found.
 #[derive(Debug)]
 pub struct Invariants {
-    eyes: Eyes,
+    witnesses: Witnesses,
     facts: Facts,
     rules: Vec<Box<dyn Rule>>,
     findings: usize,
-    judged: u64,
+    checked: u64,
 }
 
 impl Invariants {
@@ -107,7 +121,7 @@ impl Invariants {
     #[must_use]
     pub fn new(session_timeout: Duration) -> Self {
         Self {
-            eyes: Eyes::default(),
+            witnesses: Witnesses::default(),
             facts: Facts::default(),
             rules: vec![
                 Box::<vote::Rule>::default(),
@@ -129,7 +143,7 @@ impl Invariants {
                 Box::<succession::Rule>::default(),
             ],
             findings: 0,
-            judged: 0,
+            checked: 0,
         }
     }
 
@@ -140,14 +154,14 @@ impl Invariants {
 
     /// Tells where a node stands, if it has the state of an incarnation.
     #[must_use]
-    pub fn standing(&self, node: NodeId) -> Option<Standing<'_>> {
-        let known = self.facts.nodes.get(&node).filter(|known| known.applied.is_some())?;
-        Some(Standing {
-            formation: known.formation,
-            history: self.facts.formations.get(&known.formation)?.history,
-            last: known.last(),
-            voters: known.quorums().next()?,
-            sessions: &known.sessions,
+    pub fn node_state(&self, node: NodeId) -> Option<NodeState<'_>> {
+        let state = self.facts.nodes.get(&node).filter(|state| state.applied.is_some())?;
+        Some(NodeState {
+            formation: state.formation,
+            history: self.facts.formations.get(&state.formation)?.history,
+            last: state.last(),
+            voters: state.quorums().next()?,
+            sessions: &state.sessions,
         })
     }
 
@@ -161,57 +175,57 @@ impl Invariants {
 
     /// Where processes get their witnesses.
     #[must_use]
-    pub fn eyes(&self) -> Eyes {
-        self.eyes.clone()
+    pub fn witnesses(&self) -> Witnesses {
+        self.witnesses.clone()
     }
 
     /// How much was judged.
     #[must_use]
-    pub const fn judged(&self) -> u64 {
-        self.judged
+    pub const fn checked(&self) -> u64 {
+        self.checked
     }
 
     /// Tells whether those who are meant by `has` are a majority of the voters as a node knows them in its log: while a change
     /// is half done of both sets, and of those before the change, which count again if its entry is lost.
-    pub fn is_majority_left(&self, node: NodeId, has: impl Fn(NodeId) -> bool) -> bool {
-        let known = self.facts.nodes.get(&node);
-        known.is_none_or(|known| known.quorums().all(|quorums| is_quorum(quorums, &has)))
+    pub fn has_quorum(&self, node: NodeId, has: impl Fn(NodeId) -> bool) -> bool {
+        let state = self.facts.nodes.get(&node);
+        state.is_none_or(|state| state.quorums().all(|quorums| is_quorum(quorums, &has)))
     }
 
     /// Judges all that happened since it was last called; gives what must not be. Cost: about a microsecond for each thing
     /// that happened.
     pub fn observe(&mut self, view: &View<'_>) -> Vec<Finding> {
-        self.facts.look(view);
-        self.judge(view.now)
+        self.facts.track_absences(view);
+        self.check_pending(view.now)
     }
 
-    fn judge(&mut self, now: Duration) -> Vec<Finding> {
-        let (sightings, lost) = self.eyes.take();
+    fn check_pending(&mut self, now: Duration) -> Vec<Finding> {
+        let (observations, lost) = self.witnesses.take();
         let mut findings = Vec::new();
         if lost > 0 {
             let text = format!("{lost} things were not judged");
             findings.push(Finding { invariant: "seen", at: now, host: 0, text });
         }
-        for sighting in sightings {
-            self.judged += 1;
-            let Some(node) = self.facts.node(&sighting) else { continue };
-            let mut all: Vec<(&'static str, Found)> = Vec::new();
-            let mut found = Found::new();
+        for obs in observations {
+            self.checked += 1;
+            let Some(node) = self.facts.node(&obs) else { continue };
+            let mut all: Vec<(&'static str, Violations)> = Vec::new();
+            let mut errors = Violations::new();
             for rule in &mut self.rules {
-                rule.before(&self.facts, node, &sighting, &mut found);
-                if !found.is_empty() {
-                    all.push((rule.name(), std::mem::take(&mut found)));
+                rule.before(&self.facts, node, &obs, &mut errors);
+                if !errors.is_empty() {
+                    all.push((rule.name(), std::mem::take(&mut errors)));
                 }
             }
-            self.facts.update(node, &sighting);
+            self.facts.update(node, &obs);
             for rule in &mut self.rules {
-                rule.after(&self.facts, node, &sighting, &mut found);
-                if !found.is_empty() {
-                    all.push((rule.name(), std::mem::take(&mut found)));
+                rule.after(&self.facts, node, &obs, &mut errors);
+                if !errors.is_empty() {
+                    all.push((rule.name(), std::mem::take(&mut errors)));
                 }
             }
             for (invariant, texts) in all {
-                let host = sighting.host;
+                let host = obs.host;
                 let finding = |text| {
                     let text = format!("node {node}: {text}");
                     Finding { invariant, at: now, host, text }

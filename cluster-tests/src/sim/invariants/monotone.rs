@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use quorate::consensus::witness::{Mark, Seen};
 use quorate::ids::NodeId;
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::Facts;
+use super::witnesses::Observation;
 
 /// The nodes whose new engine has committed nothing yet. It knows only that the applied entries are committed.
 #[derive(Debug, Default)]
@@ -21,30 +21,30 @@ impl super::Rule for Rule {
         "monotone"
     }
 
-    fn before(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        let Some(known) = facts.nodes.get(&node) else { return };
-        let mut compare = |what: &str, before: Option<Mark>, now: Mark, may_stay: bool| {
+    fn before(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let Some(state) = facts.nodes.get(&node) else { return };
+        let mut compare = |label: &str, before: Option<Mark>, now: Mark, allow_equal: bool| {
             let goes_back = before.filter(|before| {
-                before.index > now.index || (before.index == now.index && !may_stay)
+                before.index > now.index || (before.index == now.index && !allow_equal)
             });
             if let Some(before) = goes_back {
-                found.push(format!("{what} went from {before} to {now}"));
+                errors.push(format!("{label} went from {before} to {now}"));
             }
         };
-        match &sighting.seen {
+        match &obs.event {
             Seen::Opened(_) => _ = self.0.remove(&node),
             Seen::EngineStopped => _ = self.0.insert(node),
             Seen::Committed(upto) => {
-                let before = if self.0.remove(&node) { known.applied } else { known.committed };
+                let before = if self.0.remove(&node) { state.applied } else { state.committed };
                 compare("committed", before, *upto, true);
             }
             Seen::Applied(applied) => {
-                compare("applied", known.applied, applied.logged.mark, false);
+                compare("applied", state.applied, applied.logged.mark, false);
             }
-            Seen::Purged(upto) => compare("purged", known.base, *upto, true),
-            Seen::Installed(installed) if !known.is_between => {
+            Seen::Purged(upto) => compare("purged", state.base, *upto, true),
+            Seen::Installed(installed) if !state.is_switching => {
                 if let Some(last) = installed.last {
-                    compare("applied by a snapshot", known.applied, last, true);
+                    compare("applied by a snapshot", state.applied, last, true);
                 }
             }
             _ => {}
@@ -54,28 +54,28 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use super::super::story::{Story, entry, mark};
+    use super::super::fake_cluster::{FakeCluster, entry, mark};
 
     #[test]
-    fn a_commit_that_goes_back_is_found() {
-        let mut story = Story::three();
+    fn detects_commit_regression() {
+        let mut sim = FakeCluster::new();
         for host in 1..=3 {
-            story.write(host, &[entry(1, 1, 1), entry(2, 1, 1)]);
+            sim.write(host, &[entry(1, 1, 1), entry(2, 1, 1)]);
         }
-        assert_eq!(story.commit(1, mark(2, 1, 1)), [""; 0]);
-        assert_eq!(story.commit(2, mark(1, 1, 1)), [""; 0]);
-        assert_eq!(story.commit(1, mark(1, 1, 1)), ["monotone"]);
+        assert_eq!(sim.commit(1, mark(2, 1, 1)), [""; 0]);
+        assert_eq!(sim.commit(2, mark(1, 1, 1)), [""; 0]);
+        assert_eq!(sim.commit(1, mark(1, 1, 1)), ["monotone"]);
     }
 
     #[test]
     fn only_the_first_commit_of_a_new_engine_may_go_back() {
-        let mut story = Story::three();
+        let mut sim = FakeCluster::new();
         for host in 1..=3 {
-            story.write(host, &[entry(1, 1, 1), entry(2, 1, 1), entry(3, 1, 1)]);
+            sim.write(host, &[entry(1, 1, 1), entry(2, 1, 1), entry(3, 1, 1)]);
         }
-        assert_eq!(story.commit(1, mark(3, 1, 1)), [""; 0]);
-        story.say(1, super::Seen::EngineStopped);
-        assert_eq!(story.commit(1, mark(2, 1, 1)), [""; 0]);
-        assert_eq!(story.commit(1, mark(1, 1, 1)), ["monotone"]);
+        assert_eq!(sim.commit(1, mark(3, 1, 1)), [""; 0]);
+        sim.emit(1, super::Seen::EngineStopped);
+        assert_eq!(sim.commit(1, mark(2, 1, 1)), [""; 0]);
+        assert_eq!(sim.commit(1, mark(1, 1, 1)), ["monotone"]);
     }
 }

@@ -6,9 +6,9 @@
 use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::Facts;
+use super::witnesses::Observation;
 
 /// Remembers nothing.
 #[derive(Debug, Default)]
@@ -19,31 +19,31 @@ impl super::Rule for Rule {
         "order of marks"
     }
 
-    fn after(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
+    fn after(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
         let (Seen::Committed(_)
         | Seen::Applied(_)
         | Seen::Purged(_)
         | Seen::Truncated(_)
         | Seen::SnapshotBuilt(_)
-        | Seen::Installed(_)) = &sighting.seen
+        | Seen::Installed(_)) = &obs.event
         else {
             return;
         };
-        let Some((known, _)) = facts.member(node) else { return };
-        if known.applied.is_none() {
+        let Some((state, _)) = facts.member(node) else { return };
+        if state.applied.is_none() {
             return;
         }
         let marks = [
-            ("purged", known.base),
-            ("snapshot", known.snapshot),
-            ("applied", known.applied),
-            ("committed", known.committed),
-            ("last", known.last()),
+            ("purged", state.base),
+            ("snapshot", state.snapshot),
+            ("applied", state.applied),
+            ("committed", state.committed),
+            ("last", state.last()),
         ];
         for pair in marks.windows(2) {
-            let [(lower, one), (upper, two)] = pair else { continue };
-            if one.map(|mark| mark.index) > two.map(|mark| mark.index) {
-                found.push(format!("{lower} {one:?} is beyond {upper} {two:?}"));
+            let [(lower, low), (upper, high)] = pair else { continue };
+            if low.map(|mark| mark.index) > high.map(|mark| mark.index) {
+                errors.push(format!("{lower} {low:?} is beyond {upper} {high:?}"));
             }
         }
     }
@@ -53,20 +53,20 @@ impl super::Rule for Rule {
 mod tests {
     use quorate::consensus::witness::Seen;
 
-    use super::super::story::{Story, applied, entry, mark};
+    use super::super::fake_cluster::{FakeCluster, applied, entry, mark};
 
     #[test]
-    fn what_is_purged_without_a_snapshot_is_found() {
-        let mut story = Story::three();
+    fn detects_purge_beyond_snapshot() {
+        let mut sim = FakeCluster::new();
         for host in 1..=3 {
-            story.write(host, &[entry(0, 1, 1), entry(1, 1, 1)]);
+            sim.write(host, &[entry(0, 1, 1), entry(1, 1, 1)]);
         }
-        story.commit(1, mark(0, 1, 1));
-        assert_eq!(story.apply(1, applied(0, 1, 1)), [""; 0]);
-        assert_eq!(story.apply(1, applied(1, 1, 1)), ["order of marks"], "it is not committed");
-        story.commit(1, mark(1, 1, 1));
-        assert_eq!(story.say(1, Seen::SnapshotBuilt(Some(mark(0, 1, 1)))), [""; 0]);
-        assert_eq!(story.say(1, Seen::Purged(mark(0, 1, 1))), [""; 0]);
-        assert_eq!(story.say(1, Seen::Purged(mark(1, 1, 1))), ["order of marks"]);
+        sim.commit(1, mark(0, 1, 1));
+        assert_eq!(sim.apply(1, applied(0, 1, 1)), [""; 0]);
+        assert_eq!(sim.apply(1, applied(1, 1, 1)), ["order of marks"], "it is not committed");
+        sim.commit(1, mark(1, 1, 1));
+        assert_eq!(sim.emit(1, Seen::SnapshotBuilt(Some(mark(0, 1, 1)))), [""; 0]);
+        assert_eq!(sim.emit(1, Seen::Purged(mark(0, 1, 1))), [""; 0]);
+        assert_eq!(sim.emit(1, Seen::Purged(mark(1, 1, 1))), ["order of marks"]);
     }
 }

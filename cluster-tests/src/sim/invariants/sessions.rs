@@ -12,12 +12,12 @@ use quorate::consensus::witness::{Deed, Installed, Mark, Seen};
 use quorate::ids::{NodeId, SessionId};
 use quorate::keyspace::Event;
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::Facts;
+use super::witnesses::Observation;
 
 /// So many serials of a session are remembered with their replies.
-const REMEMBERED: usize = 64;
+const REPLIES_MAX: usize = 64;
 
 #[derive(Debug)]
 struct Session {
@@ -37,10 +37,10 @@ struct Model(BTreeMap<SessionId, Session>);
 pub(super) struct Rule(BTreeMap<NodeId, Model>);
 
 impl Model {
-    fn of(installed: &Installed) -> Self {
-        let session = |kept: &quorate::consensus::witness::Kept| {
-            let (node, last) = (kept.node, kept.serial);
-            (kept.session, Session { node, nonce: None, last, replies: VecDeque::new() })
+    fn from_snapshot(installed: &Installed) -> Self {
+        let session = |saved: &quorate::consensus::witness::Kept| {
+            let (node, last) = (saved.node, saved.serial);
+            (saved.session, Session { node, nonce: None, last, replies: VecDeque::new() })
         };
         Self(installed.sessions.iter().map(session).collect())
     }
@@ -64,13 +64,13 @@ impl Model {
     }
 
     fn open(&mut self, mark: Mark, node: NodeId, nonce: u64, event: &Event) -> Option<String> {
-        let Event::Opened { session, node: told, replaced, .. } = event else {
+        let Event::Opened { session, node: reported, replaced, .. } = event else {
             return Some(format!("opening a session was {event:?}"));
         };
-        let twin = self.0.iter().find(|(_, open)| open.node == node);
-        let twin = twin.map(|(id, open)| (*id, open.nonce));
+        let existing = self.0.iter().find(|(_, open)| open.node == node);
+        let existing = existing.map(|(id, open)| (*id, open.nonce));
         let fresh = SessionId(mark.index);
-        let is_right = match twin {
+        let is_right = match existing {
             None => *session == fresh && replaced.is_none(),
             Some((id, Some(known))) if known == nonce => *session == id && replaced.is_none(),
             Some((id, Some(_))) => *session == fresh && *replaced == Some(id),
@@ -82,26 +82,26 @@ impl Model {
         }
         let opened = Session { node, nonce: Some(nonce), last: 0, replies: VecDeque::new() };
         self.0.entry(*session).or_insert(opened).nonce = Some(nonce);
-        (!is_right || *told != node)
-            .then(|| format!("node {node} opened {session} for {replaced:?}, and had {twin:?}"))
+        (!is_right || *reported != node)
+            .then(|| format!("node {node} opened {session} for {replaced:?}, and had {existing:?}"))
     }
 
     fn batch(&mut self, session: SessionId, serial: u64, deed: &Deed) -> Option<String> {
         let event = &deed.event;
         let is_untouched = deed.is_due || deed.revision.0 == deed.revision.1;
-        let touched = |what: &str| {
-            (!is_untouched).then(|| format!("{session}/{serial} had an effect, though {what}"))
+        let expect_no_effect = |reason: &str| {
+            (!is_untouched).then(|| format!("{session}/{serial} had an effect, though {reason}"))
         };
         let Some(open) = self.0.get_mut(&session) else {
             return match event {
-                Event::NoSession { .. } => touched("the session is not open"),
+                Event::NoSession { .. } => expect_no_effect("the session is not open"),
                 _ => Some(format!("{session}/{serial} was {event:?}; the session is not open")),
             };
         };
         let next = open.last.saturating_add(1);
         if serial > next {
             return match event {
-                Event::Gap { .. } => touched("one before it is missing"),
+                Event::Gap { .. } => expect_no_effect("one before it is missing"),
                 _ => Some(format!("{session}/{serial} was {event:?}, and {next} was next")),
             };
         }
@@ -110,11 +110,11 @@ impl Model {
             let Event::Replied { replies, .. } = event else {
                 return Some(format!("{session}/{serial} was {event:?}, and is new"));
             };
-            if replies.iter().any(is_misplaced) {
+            if replies.iter().any(is_state_mismatch) {
                 return Some(format!("{session}/{serial} has a script that ran on another state"));
             }
             open.replies.push_back((serial, Arc::clone(replies)));
-            if open.replies.len() > REMEMBERED {
+            if open.replies.len() > REPLIES_MAX {
                 open.replies.pop_front();
             }
             return None;
@@ -124,17 +124,19 @@ impl Model {
             Event::Replied { replies, .. } if first.is_some_and(|(_, first)| first != replies) => {
                 Some(format!("{session}/{serial} came again and got other replies"))
             }
-            Event::Replied { .. } | Event::Stale { .. } => touched("it was applied before"),
+            Event::Replied { .. } | Event::Stale { .. } => {
+                expect_no_effect("it was applied before")
+            }
             _ => Some(format!("{session}/{serial} came again and was {event:?}")),
         }
     }
 }
 
 /// Tells whether a script was refused because of the state that it met.
-fn is_misplaced(reply: &Reply) -> bool {
+fn is_state_mismatch(reply: &Reply) -> bool {
     match reply {
         Reply::Error(error) => error.to_string().contains("the script ran on another state"),
-        Reply::Array(items) => items.iter().any(is_misplaced),
+        Reply::Array(items) => items.iter().any(is_state_mismatch),
         _ => false,
     }
 }
@@ -144,15 +146,15 @@ impl super::Rule for Rule {
         "sessions"
     }
 
-    fn before(&mut self, _facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        match &sighting.seen {
+    fn before(&mut self, _facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        match &obs.event {
             Seen::Opened(_) => _ = self.0.insert(node, Model::default()),
-            Seen::Installed(installed) => _ = self.0.insert(node, Model::of(installed)),
+            Seen::Installed(installed) => _ = self.0.insert(node, Model::from_snapshot(installed)),
             Seen::Applied(applied) => {
                 let Some(deed) = &applied.deed else { return };
                 let mark = applied.logged.mark;
-                let wrong = self.0.entry(node).or_default().apply(mark, deed);
-                found.extend(wrong.map(|wrong| format!("at {mark} {wrong}")));
+                let error = self.0.entry(node).or_default().apply(mark, deed);
+                errors.extend(error.map(|error| format!("at {mark} {error}")));
             }
             _ => {}
         }
@@ -161,35 +163,35 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use super::super::story::{Story, batch};
+    use super::super::fake_cluster::{FakeCluster, batch};
     use super::*;
 
     #[test]
-    fn a_serial_with_an_effect_twice_is_found() {
-        let mut story = Story::with_a_session();
-        assert_eq!(story.apply(1, batch(2, 0, 1, (2, 2))), [""; 0]);
-        assert_eq!(story.apply(1, batch(3, 0, 1, (2, 3))), ["sessions"]);
+    fn detects_serial_applied_twice() {
+        let mut sim = FakeCluster::with_a_session();
+        assert_eq!(sim.apply(1, batch(2, 0, 1, (2, 2))), [""; 0]);
+        assert_eq!(sim.apply(1, batch(3, 0, 1, (2, 3))), ["sessions"]);
     }
 
     #[test]
-    fn other_replies_to_a_repeated_serial_are_found() {
-        let mut story = Story::with_a_session();
+    fn detects_different_replies_to_a_retry() {
+        let mut sim = FakeCluster::with_a_session();
         let mut again = batch(2, 0, 1, (2, 2));
         let (session, serial) = (SessionId(0), 1);
         let replies = [Reply::Integer(1)].into();
         again.deed.as_mut().unwrap().event = Event::Replied { session, serial, replies };
-        assert_eq!(story.apply(1, again), ["sessions"]);
+        assert_eq!(sim.apply(1, again), ["sessions"]);
     }
 
     #[test]
-    fn a_batch_of_a_session_that_is_not_open_is_found() {
-        let mut story = Story::with_a_session();
-        assert_eq!(story.apply(1, batch(2, 7, 1, (2, 3))), ["sessions"]);
+    fn detects_batch_without_session() {
+        let mut sim = FakeCluster::with_a_session();
+        assert_eq!(sim.apply(1, batch(2, 7, 1, (2, 3))), ["sessions"]);
     }
 
     #[test]
-    fn a_serial_that_comes_too_early_is_found() {
-        let mut story = Story::with_a_session();
-        assert_eq!(story.apply(1, batch(2, 0, 3, (2, 3))), ["sessions"]);
+    fn detects_skipped_serial() {
+        let mut sim = FakeCluster::with_a_session();
+        assert_eq!(sim.apply(1, batch(2, 0, 3, (2, 3))), ["sessions"]);
     }
 }

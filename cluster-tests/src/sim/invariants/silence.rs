@@ -13,16 +13,16 @@ use quorate::ids::{NodeId, SessionId};
 use quorate::keyspace::Event;
 use quorate::time::Timestamp;
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::Facts;
+use super::witnesses::Observation;
 
 /// Of the entries of the oldest terms, more than so many are forgotten, and are not judged.
 const ENTRIES_MAX: usize = 100_000;
 
 /// When a leader has last taken a batch of a session, by its own time.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct LastBatch {
     term: u64,
     leader: NodeId,
     at: Timestamp,
@@ -32,8 +32,8 @@ struct Heard {
 #[derive(Debug)]
 pub(super) struct Rule {
     /// How long a session is silent at least when it is ended: the timeout, less what clocks may be adjusted by.
-    least: Duration,
-    heard: BTreeMap<NodeId, BTreeMap<SessionId, Heard>>,
+    min_silence: Duration,
+    last_batches: BTreeMap<NodeId, BTreeMap<SessionId, LastBatch>>,
     /// When an entry was first in any log: at its leader, when it was proposed.
     proposed: BTreeMap<Mark, Duration>,
 }
@@ -41,33 +41,33 @@ pub(super) struct Rule {
 impl Rule {
     pub(super) fn new(session_timeout: Duration) -> Self {
         Self {
-            least: session_timeout.mul_f64(0.9),
-            heard: BTreeMap::new(),
+            min_silence: session_timeout.mul_f64(0.9),
+            last_batches: BTreeMap::new(),
             proposed: BTreeMap::new(),
         }
     }
 
-    fn judge(&mut self, facts: &Facts, node: NodeId, mark: Mark, deed: &Deed) -> Option<String> {
-        let heard = self.heard.entry(node).or_default();
+    fn check(&mut self, facts: &Facts, node: NodeId, mark: Mark, deed: &Deed) -> Option<String> {
+        let batches = self.last_batches.entry(node).or_default();
         let Mark { term, leader, .. } = mark;
         let at = deed.entry.at;
         match (&deed.entry.action, &deed.event) {
             (Action::Batch { session, .. }, Event::Replied { .. }) => {
-                heard.insert(*session, Heard { term, leader, at });
+                batches.insert(*session, LastBatch { term, leader, at });
                 None
             }
             (Action::Expire { session }, Event::Expired { node: owner, .. }) => {
-                let last = heard.remove(session)?;
+                let last = batches.remove(session)?;
                 let silent = at.since(last.at);
                 let is_same = (last.term, last.leader) == (term, leader);
                 let is_gone = |then: &Duration| facts.may_be_gone(*owner, *then);
                 // A node that comes back from another cluster asks for the end of its old session.
                 let has_left = || {
-                    let own = facts.nodes.get(&node).map(|known| (known.formation, *owner));
-                    own.is_some_and(|own| facts.former.contains_key(&own))
+                    let key = facts.nodes.get(&node).map(|state| (state.formation, *owner));
+                    key.is_some_and(|key| facts.former.contains_key(&key))
                 };
                 let is_excused = self.proposed.get(&mark).is_none_or(is_gone) || has_left();
-                let is_early = is_same && silent < self.least && !is_excused;
+                let is_early = is_same && silent < self.min_silence && !is_excused;
                 is_early.then(|| {
                     format!("at {mark} {session} of {owner} ended {silent:?} after its leader had taken a batch of it")
                 })
@@ -82,10 +82,10 @@ impl super::Rule for Rule {
         "silence"
     }
 
-    fn before(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        match &sighting.seen {
+    fn before(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        match &obs.event {
             Seen::Opened(_) | Seen::Installed(_) | Seen::StartedOver(..) | Seen::Cleared => {
-                self.heard.remove(&node);
+                self.last_batches.remove(&node);
             }
             Seen::Appended(entries) => {
                 for logged in entries {
@@ -97,7 +97,7 @@ impl super::Rule for Rule {
             }
             Seen::Applied(applied) => {
                 let Some(deed) = &applied.deed else { return };
-                found.extend(self.judge(facts, node, applied.logged.mark, deed));
+                errors.extend(self.check(facts, node, applied.logged.mark, deed));
             }
             _ => {}
         }
@@ -106,25 +106,28 @@ impl super::Rule for Rule {
 
 #[cfg(test)]
 mod tests {
-    use super::super::story::{SESSION_TIMEOUT, Story, expires, node};
+    use super::super::fake_cluster::{FakeCluster, SESSION_TIMEOUT, expires, node};
 
     #[test]
-    fn a_session_that_ends_though_it_was_heard_of_is_found() {
+    fn detects_early_expiry() {
         assert_eq!(
-            Story::with_a_session().apply(1, expires(2, 0, SESSION_TIMEOUT / 2)),
+            FakeCluster::with_a_session().apply(1, expires(2, 0, SESSION_TIMEOUT / 2)),
             ["silence"]
         );
     }
 
     #[test]
     fn a_session_that_was_silent_ends() {
-        assert_eq!(Story::with_a_session().apply(1, expires(2, 0, SESSION_TIMEOUT * 2)), [""; 0]);
+        assert_eq!(
+            FakeCluster::with_a_session().apply(1, expires(2, 0, SESSION_TIMEOUT * 2)),
+            [""; 0]
+        );
     }
 
     #[test]
     fn a_session_whose_process_is_gone_ends_at_once() {
-        let mut story = Story::with_a_session();
-        story.ends(node(1));
-        assert_eq!(story.apply(1, expires(2, 0, SESSION_TIMEOUT / 2)), [""; 0]);
+        let mut sim = FakeCluster::with_a_session();
+        sim.kill(node(1));
+        assert_eq!(sim.apply(1, expires(2, 0, SESSION_TIMEOUT / 2)), [""; 0]);
     }
 }

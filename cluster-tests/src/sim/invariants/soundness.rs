@@ -7,9 +7,9 @@
 use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::Facts;
+use super::witnesses::Observation;
 
 /// Remembers nothing.
 #[derive(Debug, Default)]
@@ -20,9 +20,9 @@ impl super::Rule for Rule {
         "soundness"
     }
 
-    fn after(&mut self, _facts: &Facts, _node: NodeId, sighting: &Sighting, found: &mut Found) {
-        if let Seen::State(mark, _, faults) = &sighting.seen {
-            found.extend(faults.iter().map(|fault| format!("at {mark} {fault}")));
+    fn after(&mut self, _facts: &Facts, _node: NodeId, obs: &Observation, errors: &mut Violations) {
+        if let Seen::State(mark, _, faults) = &obs.event {
+            errors.extend(faults.iter().map(|fault| format!("at {mark} {fault}")));
         }
     }
 }
@@ -31,13 +31,13 @@ impl super::Rule for Rule {
 mod tests {
     use quorate::consensus::witness::Seen;
 
-    use super::super::story::{Story, mark};
+    use super::super::fake_cluster::{FakeCluster, mark};
 
     #[test]
-    fn what_the_state_confesses_is_found() {
-        let mut story = Story::three();
-        assert_eq!(story.say(1, Seen::State(mark(9, 1, 1), 7, Vec::new())), [""; 0]);
+    fn reports_failed_self_checks() {
+        let mut sim = FakeCluster::new();
+        assert_eq!(sim.emit(1, Seen::State(mark(9, 1, 1), 7, Vec::new())), [""; 0]);
         let fault = vec!["somebody waits whose session has ended".to_owned()];
-        assert_eq!(story.say(1, Seen::State(mark(9, 1, 1), 7, fault)), ["soundness"]);
+        assert_eq!(sim.emit(1, Seen::State(mark(9, 1, 1), 7, fault)), ["soundness"]);
     }
 }

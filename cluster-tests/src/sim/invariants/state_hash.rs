@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use quorate::consensus::witness::{Mark, Seen};
 use quorate::ids::{FormationId, NodeId};
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::Facts;
+use super::witnesses::Observation;
 
 /// The most indexes whose hashes are remembered.
 const HASHES_MAX: usize = 100_000;
@@ -24,16 +24,16 @@ impl super::Rule for Rule {
         "state hash"
     }
 
-    fn after(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        let Some((known, ledger)) = facts.member(node) else { return };
-        let (mark, digest): (Mark, u64) = match &sighting.seen {
+    fn after(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let Some((state, ledger)) = facts.member(node) else { return };
+        let (mark, digest): (Mark, u64) = match &obs.event {
             Seen::State(mark, digest, _) => (*mark, *digest),
             Seen::Installed(installed) => {
                 let Some(last) = installed.last else { return };
                 let outcome = ledger.entries.get(&last.index).and_then(|record| record.outcome);
                 let now = (installed.now.as_millis(), installed.revision);
                 if let Some((_, clock, revision)) = outcome.filter(|o| (o.1, o.2) != now) {
-                    found.push(format!(
+                    errors.push(format!(
                         "a snapshot at {last} has clock and revision {now:?}, not {:?}",
                         (clock, revision)
                     ));
@@ -42,10 +42,10 @@ impl super::Rule for Rule {
             }
             _ => return,
         };
-        let place = (known.formation, mark.index);
-        let (first, hash) = *self.0.entry(place).or_insert((node, digest));
+        let key = (state.formation, mark.index);
+        let (first, hash) = *self.0.entry(key).or_insert((node, digest));
         if hash != digest {
-            found
+            errors
                 .push(format!("at {mark} its state has hash {digest:x}, that of {first} {hash:x}"));
         }
         while self.0.len() > HASHES_MAX {
@@ -58,13 +58,13 @@ impl super::Rule for Rule {
 mod tests {
     use quorate::consensus::witness::Seen;
 
-    use super::super::story::{Story, mark};
+    use super::super::fake_cluster::{FakeCluster, mark};
 
     #[test]
-    fn states_that_differ_at_one_index_are_found() {
-        let mut story = Story::three();
-        assert_eq!(story.say(1, Seen::State(mark(64, 1, 1), 7, Vec::new())), [""; 0]);
-        assert_eq!(story.say(2, Seen::State(mark(64, 1, 1), 7, Vec::new())), [""; 0]);
-        assert_eq!(story.say(3, Seen::State(mark(64, 1, 1), 8, Vec::new())), ["state hash"]);
+    fn detects_different_states_at_one_index() {
+        let mut sim = FakeCluster::new();
+        assert_eq!(sim.emit(1, Seen::State(mark(64, 1, 1), 7, Vec::new())), [""; 0]);
+        assert_eq!(sim.emit(2, Seen::State(mark(64, 1, 1), 7, Vec::new())), [""; 0]);
+        assert_eq!(sim.emit(3, Seen::State(mark(64, 1, 1), 8, Vec::new())), ["state hash"]);
     }
 }

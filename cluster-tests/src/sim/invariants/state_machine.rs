@@ -6,9 +6,9 @@
 use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::{Facts, Record};
+use super::witnesses::Observation;
 
 /// Remembers nothing.
 #[derive(Debug, Default)]
@@ -19,52 +19,52 @@ impl super::Rule for Rule {
         "state-machine safety"
     }
 
-    fn before(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        let (Some(known), Seen::Applied(applied)) = (facts.nodes.get(&node), &sighting.seen) else {
+    fn before(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let (Some(state), Seen::Applied(applied)) = (facts.nodes.get(&node), &obs.event) else {
             return;
         };
         let mark = applied.logged.mark;
-        let next = known.applied.map_or(0, |applied| applied.index + 1);
+        let next = state.applied.map_or(0, |applied| applied.index + 1);
         if mark.index != next {
-            found.push(format!("it applied {mark}, and {next} was next"));
+            errors.push(format!("it applied {mark}, and {next} was next"));
         }
         let Some((_, ledger)) = facts.member(node) else { return };
-        let record = Record::of(applied);
+        let record = Record::new(applied);
         if let Some(first) = ledger.entries.get(&mark.index).filter(|first| **first != record) {
-            found.push(format!("it applied {record:?}, and elsewhere that was {first:?}"));
+            errors.push(format!("it applied {record:?}, and elsewhere that was {first:?}"));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::story::{Story, applied, entry, mark};
+    use super::super::fake_cluster::{FakeCluster, applied, entry, mark};
 
-    fn story() -> Story {
-        let mut story = Story::three();
+    fn fixture() -> FakeCluster {
+        let mut sim = FakeCluster::new();
         for host in 1..=3 {
-            story.write(host, &[entry(0, 1, 1), entry(1, 1, 1)]);
+            sim.write(host, &[entry(0, 1, 1), entry(1, 1, 1)]);
         }
         for host in 1..=3 {
-            assert_eq!(story.commit(host, mark(1, 1, 1)), [""; 0]);
+            assert_eq!(sim.commit(host, mark(1, 1, 1)), [""; 0]);
         }
-        assert_eq!(story.apply(1, applied(0, 1, 1)), [""; 0]);
-        story
+        assert_eq!(sim.apply(1, applied(0, 1, 1)), [""; 0]);
+        sim
     }
 
     #[test]
-    fn another_outcome_is_found() {
-        let mut story = story();
+    fn detects_different_outcome() {
+        let mut sim = fixture();
         let mut other = applied(0, 1, 1);
         other.deed.as_mut().unwrap().replies += 1;
-        assert_eq!(story.apply(2, applied(0, 1, 1)), [""; 0]);
-        assert_eq!(story.apply(3, other), ["state-machine safety"]);
+        assert_eq!(sim.apply(2, applied(0, 1, 1)), [""; 0]);
+        assert_eq!(sim.apply(3, other), ["state-machine safety"]);
     }
 
     #[test]
-    fn a_gap_and_a_second_time_are_found() {
-        let mut story = story();
-        assert_eq!(story.apply(2, applied(1, 1, 1)), ["state-machine safety"]);
-        assert_eq!(story.apply(1, applied(0, 1, 1)), ["state-machine safety", "monotone"]);
+    fn detects_skipped_and_repeated_entries() {
+        let mut sim = fixture();
+        assert_eq!(sim.apply(2, applied(1, 1, 1)), ["state-machine safety"]);
+        assert_eq!(sim.apply(1, applied(0, 1, 1)), ["state-machine safety", "monotone"]);
     }
 }

@@ -7,9 +7,9 @@
 use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::Facts;
+use super::witnesses::Observation;
 
 /// Remembers nothing.
 #[derive(Debug, Default)]
@@ -20,13 +20,14 @@ impl super::Rule for Rule {
         "succession"
     }
 
-    fn before(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        let Seen::Committed(upto) = &sighting.seen else { return };
-        let Some((known, ledger)) = facts.member(node) else { return };
+    fn before(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        let Seen::Committed(upto) = &obs.event else { return };
+        let Some((state, ledger)) = facts.member(node) else { return };
         let is_new = ledger.committed.is_none_or(|committed| committed.index < upto.index);
         if let Some((next, end)) = ledger.successor.filter(|(_, end)| is_new && upto.index > *end) {
-            let own = known.formation;
-            found.push(format!("{own} commits {upto}, and {next} began behind its entry {end}"));
+            let current = state.formation;
+            errors
+                .push(format!("{current} commits {upto}, and {next} began behind its entry {end}"));
         }
     }
 }
@@ -36,19 +37,19 @@ mod tests {
     use quorate::consensus::witness::Seen;
     use quorate::ids::FormationId;
 
-    use super::super::story::{Story, entry, mark};
+    use super::super::fake_cluster::{FakeCluster, entry, mark};
 
     #[test]
-    fn a_formation_that_goes_on_beside_its_successor_is_found() {
-        let mut story = Story::three();
+    fn detects_commit_after_successor_started() {
+        let mut sim = FakeCluster::new();
         for host in 1..=3 {
-            story.write(host, &[entry(0, 1, 1)]);
+            sim.write(host, &[entry(0, 1, 1)]);
         }
-        assert_eq!(story.commit(1, mark(0, 1, 1)), [""; 0]);
-        story.say(3, Seen::Formation(FormationId::first(1).next(5)));
+        assert_eq!(sim.commit(1, mark(0, 1, 1)), [""; 0]);
+        sim.emit(3, Seen::Formation(FormationId::first(1).next(5)));
         for host in 1..=2 {
-            story.write(host, &[entry(1, 1, 1)]);
+            sim.write(host, &[entry(1, 1, 1)]);
         }
-        assert!(story.commit(1, mark(1, 1, 1)).contains(&"succession"));
+        assert!(sim.commit(1, mark(1, 1, 1)).contains(&"succession"));
     }
 }

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use quorate::consensus::witness::{Ballot, Seen};
 use quorate::ids::{FormationId, NodeId};
 
-use super::Found;
-use super::eyes::Sighting;
+use super::Violations;
 use super::facts::Facts;
+use super::witnesses::Observation;
 
 /// The greatest vote of each node in each incarnation.
 #[derive(Debug, Default)]
@@ -23,30 +23,30 @@ impl super::Rule for Rule {
         "vote"
     }
 
-    fn after(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
-        if matches!(sighting.seen, Seen::Cleared) && facts.may_split {
+    fn after(&mut self, facts: &Facts, node: NodeId, obs: &Observation, errors: &mut Violations) {
+        if matches!(obs.event, Seen::Cleared) && facts.may_split {
             // It has yielded, and comes back only as one that is no member.
             self.0.retain(|(_, voter), _| *voter != node);
         }
-        let (Seen::Voted(_) | Seen::Formation(_)) = &sighting.seen else { return };
-        let Some((known, _)) = facts.member(node) else { return };
-        let Some(vote) = known.vote else { return };
-        let before = self.0.insert((known.formation, node), vote);
+        let (Seen::Voted(_) | Seen::Formation(_)) = &obs.event else { return };
+        let Some((state, _)) = facts.member(node) else { return };
+        let Some(vote) = state.vote else { return };
+        let before = self.0.insert((state.formation, node), vote);
         if let Some(before) = before.filter(|before| *before > vote) {
-            found.push(format!("it voted for {vote} after {before}"));
+            errors.push(format!("it voted for {vote} after {before}"));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::story::{Story, ballot};
+    use super::super::fake_cluster::{FakeCluster, ballot};
 
     #[test]
-    fn a_vote_that_goes_back_is_found() {
-        let mut story = Story::three();
-        assert_eq!(story.vote(1, ballot(2, 2, false)), [""; 0]);
-        assert_eq!(story.vote(1, ballot(2, 3, false)), [""; 0], "a greater candidate of that term");
-        assert_eq!(story.vote(1, ballot(2, 2, false)), ["vote"]);
+    fn detects_vote_regression() {
+        let mut sim = FakeCluster::new();
+        assert_eq!(sim.vote(1, ballot(2, 2, false)), [""; 0]);
+        assert_eq!(sim.vote(1, ballot(2, 3, false)), [""; 0], "a greater candidate of that term");
+        assert_eq!(sim.vote(1, ballot(2, 2, false)), ["vote"]);
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct Round {
     pub(super) machine: usize,
     pub(super) holder: Holder,
     /// Whether the node served under [`Excuse::EmptyMachineAlone`].
-    pub(super) is_apart: bool,
+    pub(super) is_isolated: bool,
 }
 
 /// An acknowledged write.
@@ -50,7 +50,7 @@ pub(super) struct Write {
     pub(super) round: Round,
     pub(super) copies: BTreeSet<Holder>,
     /// Whether a machine has lost its folders since.
-    pub(super) has_seen_destruction: bool,
+    pub(super) any_folder_lost: bool,
     is_delete: bool,
     acknowledged: u64,
 }
@@ -58,13 +58,13 @@ pub(super) struct Write {
 /// What clients saw, and what happened to the copies.
 #[derive(Debug, Default)]
 pub(super) struct Checker {
-    pub(super) has_name: bool,
+    pub(super) uses_dns: bool,
     /// The machines that have served the fleet's state since their folders were empty.
     pub(super) established: BTreeSet<usize>,
     /// The other machines that have run without reaching one of those.
     pub(super) alone: BTreeSet<usize>,
     /// The items for which a delete was sent.
-    pub(super) doomed: BTreeSet<Item>,
+    pub(super) delete_sent: BTreeSet<Item>,
     pub(super) writes: Vec<Write>,
     /// The keys that the last read showed not to be carried over yet.
     pub(super) uncarried: Vec<Item>,
@@ -75,9 +75,9 @@ pub(super) struct Checker {
 
 /// The checker, as the clients and the machines share it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shared(Arc<Mutex<Checker>>);
+pub(super) struct SharedChecker(Arc<Mutex<Checker>>);
 
-impl Shared {
+impl SharedChecker {
     pub(super) fn lock(&self) -> MutexGuard<'_, Checker> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -92,22 +92,24 @@ impl Item {
 
 impl Checker {
     /// Records a finding, unless there is one already.
-    pub(super) fn find(&mut self, text: String) {
+    pub(super) fn report(&mut self, text: String) {
         self.finding.get_or_insert(text);
     }
 
     /// Begins a round.
     pub(super) const fn begin(&mut self, machine: usize, holder: Holder) -> Round {
         self.clock += 1;
-        Round { number: self.clock, machine, holder, is_apart: false }
+        Round { number: self.clock, machine, holder, is_isolated: false }
     }
 
     /// Records an acknowledged write.
     pub(super) fn acknowledge(&mut self, round: Round, item: Item, is_delete: bool) {
-        if matches!(item, Item::Counter(_)) && !round.is_apart {
-            let earlier = self.writes.iter().rfind(|it| it.item == item && !it.round.is_apart);
+        if matches!(item, Item::Counter(_)) && !round.is_isolated {
+            let earlier = self.writes.iter().rfind(|it| it.item == item && !it.round.is_isolated);
             match earlier.map(excuses::for_loss) {
-                Some(None) => self.find(format!("machine {} gives {item:?} again", round.machine)),
+                Some(None) => {
+                    self.report(format!("machine {} gives {item:?} again", round.machine))
+                }
                 excuse => self.excused.extend(excuse.flatten()),
             }
         }
@@ -116,7 +118,7 @@ impl Checker {
             item,
             round,
             copies,
-            has_seen_destruction: false,
+            any_folder_lost: false,
             is_delete,
             acknowledged,
         });
@@ -126,7 +128,7 @@ impl Checker {
     pub(super) fn destroy(&mut self, holder: Holder) {
         for write in &mut self.writes {
             write.copies.remove(&holder);
-            write.has_seen_destruction |= matches!(holder, Holder::Machine(_));
+            write.any_folder_lost |= matches!(holder, Holder::Machine(_));
         }
         if let Holder::Machine(machine) = holder {
             self.established.remove(&machine);
@@ -136,48 +138,49 @@ impl Checker {
 
     /// Checks the read of a round. It covers only keys, unless it `is_last`.
     pub(super) fn read(&mut self, round: &mut Round, seen: &BTreeSet<Item>, is_last: bool) {
-        let shows = |write: &Write| seen.contains(&Item::Key(write.round.number));
-        let is_empty = !self.writes.iter().any(|it| !it.round.is_apart && shows(it));
+        let is_visible = |write: &Write| seen.contains(&Item::Key(write.round.number));
+        let is_empty = !self.writes.iter().any(|it| !it.round.is_isolated && is_visible(it));
         if is_empty
             && !is_last
             && let Some(excuse) = excuses::for_empty_state(self, round.machine)
         {
             self.excused.insert(excuse);
-            round.is_apart = true;
+            round.is_isolated = true;
             return;
         }
         self.established.insert(round.machine);
         self.alone.remove(&round.machine);
         self.uncarried.clear();
-        let mut wrong: BTreeMap<&str, BTreeSet<Item>> = BTreeMap::new();
+        let mut errors: BTreeMap<&str, BTreeSet<Item>> = BTreeMap::new();
         for write in self.writes.iter().filter(|it| it.acknowledged < round.number) {
             if !(is_last || write.item.is_key()) || self.is_in_effect(write, seen) {
                 continue;
             }
             if let Some(excuse) = excuses::for_loss(write) {
                 self.excused.insert(excuse);
-            } else if write.round.is_apart && !is_last {
+            } else if write.round.is_isolated && !is_last {
                 self.uncarried.push(write.item);
             } else {
-                let what = match (write.is_delete, write.round.is_apart) {
+                let kind = match (write.is_delete, write.round.is_isolated) {
                     (true, _) => "has revived",
                     (_, true) => "was never brought",
                     _ => "has lost",
                 };
-                wrong.entry(what).or_default().insert(write.item);
+                errors.entry(kind).or_default().insert(write.item);
             }
         }
-        for write in self.writes.iter_mut().filter(|it| it.acknowledged < round.number && shows(it))
+        for write in
+            self.writes.iter_mut().filter(|it| it.acknowledged < round.number && is_visible(it))
         {
             write.copies.insert(round.holder);
         }
-        if !wrong.is_empty() {
-            let texts = wrong.iter().map(|(what, items)| {
-                let some: Vec<_> = items.iter().take(4).collect();
-                format!("{what} {} items, such as {some:?}", items.len())
+        if !errors.is_empty() {
+            let texts = errors.iter().map(|(kind, items)| {
+                let examples: Vec<_> = items.iter().take(4).collect();
+                format!("{kind} {} items, such as {examples:?}", items.len())
             });
             let texts = texts.collect::<Vec<_>>().join(", and ");
-            self.find(format!("machine {} is ready, but {texts}", round.machine));
+            self.report(format!("machine {} is ready, but {texts}", round.machine));
         }
     }
 
@@ -190,11 +193,11 @@ impl Checker {
                 seen.range(Item::Setting(1)..=Item::Setting(u64::MAX)).any(|value| {
                     let source = self.writes.iter().find(|it| it.item == *value);
                     source.is_none_or(|it| {
-                        !it.round.is_apart && it.acknowledged >= write.round.number
+                        !it.round.is_isolated && it.acknowledged >= write.round.number
                     })
                 })
             }
-            item => seen.contains(&item) || self.doomed.contains(&item),
+            item => seen.contains(&item) || self.delete_sent.contains(&item),
         }
     }
 }

@@ -12,15 +12,15 @@ use quorate::command::{Reply, Request};
 use quorate::node::status::State;
 use tokio::time::{Instant, sleep};
 
-use super::checker::{Holder, Item, Round, Shared};
-use crate::sim::clients::newer::request;
+use super::checker::{Holder, Item, Round, SharedChecker};
+use crate::sim::clients::level3::request;
 
 /// How long a ready node may leave a client without an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a waiting client checks that its node is still ready.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long [`Work::Load`] lasts.
-pub(super) const LOAD: Duration = Duration::from_millis(200);
+pub(super) const LOAD_TIME: Duration = Duration::from_millis(200);
 
 /// What a client does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(super) enum Work {
     /// Reads and writes keys without a pause.
     Load,
     /// Reads everything. This deletes the users, because a node has no call that lists them.
-    Last,
+    FinalRead,
 }
 
 /// A client inside one process.
@@ -43,50 +43,50 @@ pub(super) struct Client {
     pub(super) node: Node,
     pub(super) machine: usize,
     pub(super) holder: Holder,
-    pub(super) checker: Shared,
+    pub(super) checker: SharedChecker,
 }
 
 impl Client {
     /// Returns `true` if all of `work` was answered.
     pub(super) async fn run(&self, work: Work) -> bool {
-        let begun = Instant::now();
-        let watch = async {
-            while begun.elapsed() < PATIENCE {
-                sleep(POLL).await;
+        let start = Instant::now();
+        let watchdog = async {
+            while start.elapsed() < REPLY_TIMEOUT {
+                sleep(POLL_INTERVAL).await;
                 if self.node.status().node.state != State::Ready {
                     return;
                 }
             }
             let text = format!(
-                "machine {} is ready, but serves no {work:?} for {PATIENCE:?}",
+                "machine {} is ready, but serves no {work:?} for {REPLY_TIMEOUT:?}",
                 self.machine
             );
-            self.checker.lock().find(text);
+            self.checker.lock().report(text);
         };
         let rounds = async {
             while Box::pin(self.round(work)).await.is_none() {
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
             }
-            while work == Work::Load && begun.elapsed() < LOAD {
-                sleep(LOAD / 20).await;
+            while work == Work::Load && start.elapsed() < LOAD_TIME {
+                sleep(LOAD_TIME / 20).await;
                 Box::pin(self.round(work)).await;
             }
         };
         tokio::select! {
             biased;
             () = rounds => true,
-            () = watch => false,
+            () = watchdog => false,
         }
     }
 
     async fn round(&self, work: Work) -> Option<()> {
         let mut round = self.checker.lock().begin(self.machine, self.holder);
         let mut seen = self.read_keys().await?;
-        if work == Work::Last {
+        if work == Work::FinalRead {
             self.read_others(&mut seen).await?;
         }
-        self.checker.lock().read(&mut round, &seen, work == Work::Last);
-        if !matches!(work, Work::Read | Work::Last) {
+        self.checker.lock().read(&mut round, &seen, work == Work::FinalRead);
+        if !matches!(work, Work::Read | Work::FinalRead) {
             self.write_keys(round, &seen).await?;
         }
         if work == Work::WriteAll {
@@ -95,12 +95,12 @@ impl Client {
         Some(())
     }
 
-    async fn ask(&self, requests: Vec<Request>) -> Option<Vec<Reply>> {
+    async fn execute(&self, requests: Vec<Request>) -> Option<Vec<Reply>> {
         self.node.execute(requests).await.into_iter().map(Result::ok).collect()
     }
 
     async fn read_keys(&self) -> Option<BTreeSet<Item>> {
-        let replies = self.ask(vec![command("KEYS *"), command("GET counter")]).await?;
+        let replies = self.execute(vec![command("KEYS *"), command("GET counter")]).await?;
         let [Reply::Array(keys) | Reply::Set(keys), counter] = replies.as_slice() else {
             return None;
         };
@@ -112,7 +112,7 @@ impl Client {
 
     async fn read_others(&self, seen: &mut BTreeSet<Item>) -> Option<()> {
         let items: BTreeSet<_> = self.checker.lock().writes.iter().map(|it| it.item).collect();
-        let (mut asked, mut requests) = (Vec::new(), Vec::new());
+        let (mut queried, mut requests) = (Vec::new(), Vec::new());
         for item in items {
             requests.push(match item {
                 Item::User(n) => delete_user(n),
@@ -124,9 +124,9 @@ impl Client {
                 }
                 _ => continue,
             });
-            asked.push(item);
+            queried.push(item);
         }
-        let answers = asked.into_iter().zip(self.ask(requests).await?);
+        let answers = queried.into_iter().zip(self.execute(requests).await?);
         seen.extend(answers.filter(|(_, reply)| *reply == Reply::Integer(1)).map(|(item, _)| item));
         let setting = self.node.settings().get(Setting::KeyMax);
         seen.insert(Item::Setting(setting.saturating_sub(key_max(0))));
@@ -159,7 +159,7 @@ impl Client {
             (Item::Function(n), false, request(["FUNCTION", "LOAD", &library])),
             (Item::Setting(n), false, command(&format!("QUORATE.SET key_max {}", key_max(n)))),
         ];
-        if let Some(old) = self.spare_user().filter(|_| !round.is_apart) {
+        if let Some(old) = self.spare_user().filter(|_| !round.is_isolated) {
             writes.push((Item::User(old), true, delete_user(old)));
         }
         self.write(round, writes).await?;
@@ -173,7 +173,7 @@ impl Client {
     fn spare_user(&self) -> Option<u64> {
         let checker = self.checker.lock();
         let mut users = checker.writes.iter().filter_map(|write| match write.item {
-            Item::User(n) if !checker.doomed.contains(&write.item) => Some(n),
+            Item::User(n) if !checker.delete_sent.contains(&write.item) => Some(n),
             _ => None,
         });
         users.nth(1)
@@ -185,8 +185,8 @@ impl Client {
             .into_iter()
             .map(|(item, is_delete, request)| ((item, is_delete), request))
             .unzip();
-        self.checker.lock().doomed.extend(items.iter().filter(|it| it.1).map(|it| it.0));
-        let replies = self.ask(requests).await?;
+        self.checker.lock().delete_sent.extend(items.iter().filter(|it| it.1).map(|it| it.0));
+        let replies = self.execute(requests).await?;
         let mut checker = self.checker.lock();
         for ((item, is_delete), reply) in items.into_iter().zip(&replies) {
             match (item, reply) {

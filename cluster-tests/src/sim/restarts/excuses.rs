@@ -31,16 +31,16 @@ pub(super) enum Excuse {
 
 /// Returns the excuse for an acknowledged write that has no effect any more.
 pub(super) fn for_loss(write: &Write) -> Option<Excuse> {
-    if write.has_seen_destruction && write.copies.is_empty() {
+    if write.any_folder_lost && write.copies.is_empty() {
         return Some(Excuse::EveryCopyDestroyed);
     }
-    (write.round.is_apart && !matches!(write.item, Item::Key(_)))
+    (write.round.is_isolated && !matches!(write.item, Item::Key(_)))
         .then_some(Excuse::SetAsideAfterYielding)
 }
 
 /// Returns the excuse for a machine that serves nothing of the fleet's state.
 pub(super) fn for_empty_state(checker: &Checker, machine: usize) -> Option<Excuse> {
-    (!checker.has_name && checker.alone.contains(&machine)).then_some(Excuse::EmptyMachineAlone)
+    (!checker.uses_dns && checker.alone.contains(&machine)).then_some(Excuse::EmptyMachineAlone)
 }
 
 /// Returns the excuse for a wait after a machine has lost its folders.

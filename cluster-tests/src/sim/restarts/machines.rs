@@ -17,14 +17,14 @@ use quorate::transport::{Link, MemoryNetwork, Secret};
 use quorate::{Config, Node, rendezvous};
 use tokio::sync::watch;
 
-use super::checker::{Holder, Shared};
+use super::checker::{Holder, SharedChecker};
 use super::excuses::{self, Excuse};
 use super::plan::Plan;
-use crate::harness::chance::Chance;
 use crate::harness::failure::{Failure, Outcome};
+use crate::harness::rng::Rng;
 use crate::sim::host::{EPOCH, Host};
-use crate::sim::told;
-use crate::sim::world::BOOTED;
+use crate::sim::node_log;
+use crate::sim::world::INITIAL_UPTIME;
 
 /// The length of a step, which is also the round trip between two processes.
 pub(super) const TICK: Duration = Duration::from_millis(10);
@@ -38,12 +38,12 @@ pub(super) struct Fleet {
     pub(super) now: Duration,
     pub(super) network: MemoryNetwork,
     pub(super) hosts: BTreeMap<usize, Host>,
-    pub(super) checker: Shared,
-    pub(super) chance: Chance,
+    pub(super) checker: SharedChecker,
+    pub(super) rng: Rng,
     /// The machines that have been started and not removed.
     pub(super) present: watch::Sender<BTreeSet<usize>>,
     /// The machines on one side of the cut.
-    pub(super) apart: Vec<usize>,
+    pub(super) cut_off: Vec<usize>,
     /// The machines that are down because they left a healthy fleet cleanly.
     pub(super) left_cleanly: BTreeSet<usize>,
     /// Why the fleet may wait for an operator.
@@ -63,29 +63,29 @@ fn address(process: usize) -> SocketAddr {
 impl Fleet {
     /// Returns the machines of `plan`, with their folders in `root`. No process runs yet.
     pub(super) fn new(plan: Plan, root: &Path, rng_seed: u64, is_verbose: bool) -> Self {
-        let mut chance = Chance::new(Some(rng_seed));
-        let network = MemoryNetwork::stepped(chance.next());
+        let mut rng = Rng::new(Some(rng_seed));
+        let network = MemoryNetwork::stepped(rng.next());
         network.set_default(Link { delay: Duration::ZERO, ..Link::default() });
         let firsts = (0..plan.machines).map(|machine| machine * SLOTS);
-        let processes = firsts.chain(plan.doubles.iter().map(|machine| machine * SLOTS + 1));
+        let processes = firsts.chain(plan.two_process.iter().map(|machine| machine * SLOTS + 1));
         let host = |it| (it, Host::new(it, address(it), plan.durable.contains(&(it / SLOTS))));
-        let checker = Shared::default();
-        checker.lock().has_name = plan.has_name;
-        seeded::set_clocks(Duration::from_millis(EPOCH), BOOTED);
+        let checker = SharedChecker::default();
+        checker.lock().uses_dns = plan.uses_dns;
+        seeded::set_clocks(Duration::from_millis(EPOCH), INITIAL_UPTIME);
         Self {
             now: Duration::ZERO,
             network,
             hosts: processes.map(host).collect(),
             checker,
             present: watch::Sender::default(),
-            apart: Vec::new(),
+            cut_off: Vec::new(),
             left_cleanly: BTreeSet::new(),
             may_wait: None,
             recovered: None,
             is_verbose,
-            locks: (0..plan.machines).map(|_| MemoryHost::booted(chance.next())).collect(),
+            locks: (0..plan.machines).map(|_| MemoryHost::booted(rng.next())).collect(),
             root: root.to_owned(),
-            chance,
+            rng,
             plan,
         }
     }
@@ -106,7 +106,7 @@ impl Fleet {
     fn url(&self, machine: usize) -> Outcome<Url> {
         let servers = (0..self.plan.machines).filter(|it| self.plan.worker != Some(*it));
         let list: Vec<_> = servers.map(|it| address(it * SLOTS).to_string()).collect();
-        let seeds = if self.plan.has_name { "fleet.test".to_owned() } else { list.join(",") };
+        let seeds = if self.plan.uses_dns { "fleet.test".to_owned() } else { list.join(",") };
         let options = if self.plan.worker == Some(machine) { "?vote=false" } else { "" };
         let url = format!("quorate://{}@{seeds}{options}", Secret::generate([7; 32]).to_text());
         url.parse::<Url>().map_err(|error| Failure::new(error.to_string()))
@@ -135,8 +135,8 @@ impl Fleet {
         config.node.host = Some(format!("machine-{machine}"));
         config.node.data_dir = host.disk().map(|_| folder.join(format!("data-{process}")));
         fs::create_dir_all(config.node.data_dir.as_ref().unwrap_or(&folder))?;
-        told::turn(self.now, process);
-        let (locks, rng_seed) = (&self.locks[machine], self.chance.bytes());
+        node_log::set_current_host(self.now, process);
+        let (locks, rng_seed) = (&self.locks[machine], self.rng.bytes());
         host.start_with(&self.network, locks, self.now, rng_seed, async |parts| {
             match rendezvous::assemble_in_fleet(&folder.join("meet"), &url, config, parts).await {
                 Ok(node) => Ok((node, None)),
@@ -153,7 +153,7 @@ impl Fleet {
         // A file in place of the folder makes every path below it fail.
         fs::rename(&folder, &hidden)?;
         fs::write(&folder, "")?;
-        told::turn(self.now, process);
+        node_log::set_current_host(self.now, process);
         host.kill(&self.network, survival);
         fs::remove_file(&folder)?;
         fs::rename(&hidden, &folder)?;
@@ -166,7 +166,7 @@ impl Fleet {
         self.processes(&[machine])
             .into_iter()
             .try_for_each(|it| self.kill(it, Survival::Nothing))?;
-        self.locks[machine] = MemoryHost::booted(self.chance.next());
+        self.locks[machine] = MemoryHost::booted(self.rng.next());
         Ok(())
     }
 
@@ -187,7 +187,7 @@ impl Fleet {
     /// Cuts `machines` off from the others, and ends any earlier cut.
     pub(super) fn cut(&mut self, machines: &[usize]) {
         self.network.heal();
-        self.apart = machines.to_vec();
+        self.cut_off = machines.to_vec();
         let inside = self.processes(machines);
         for outer in self.hosts.keys().filter(|it| !inside.contains(it)) {
             for inner in &inside {
@@ -200,11 +200,11 @@ impl Fleet {
     /// Advances the time by one step. Fails on a finding.
     pub(super) fn tick(&mut self) -> Outcome {
         self.now += TICK;
-        seeded::set_clocks(Duration::from_millis(EPOCH) + self.now, BOOTED + self.now);
+        seeded::set_clocks(Duration::from_millis(EPOCH) + self.now, INITIAL_UPTIME + self.now);
         self.network.advance_to(self.now);
         let mut ended = Vec::new();
         for host in self.hosts.values_mut() {
-            told::turn(self.now, host.number);
+            node_log::set_current_host(self.now, host.number);
             host.step_by(TICK);
             if host.has_left() || host.failure().is_some() {
                 ended.push((host.number, host.failure()));
@@ -212,27 +212,27 @@ impl Fleet {
         }
         for (process, failure) in ended {
             self.kill(process, Survival::Everything)?;
-            if let Some(why) = failure {
-                self.restart_failed(process, &why)?;
+            if let Some(reason) = failure {
+                self.restart_failed(process, &reason)?;
             }
         }
         if self.now.subsec_millis() == 0 {
-            self.note_who_is_alone();
+            self.record_isolated();
         }
         self.checker.lock().finding.take().map_or(Ok(()), |text| Err(Failure::new(text)))
     }
 
-    fn restart_failed(&mut self, process: usize, why: &str) -> Outcome {
+    fn restart_failed(&mut self, process: usize, reason: &str) -> Outcome {
         let is_durable = self.plan.durable.contains(&(process / SLOTS));
         let excuse = excuses::for_exit(is_durable, self.recovered.is_some_and(|it| it != process))
-            .ok_or_else(|| Failure::new(format!("n{process} has stopped by itself: {why}")))?;
+            .ok_or_else(|| Failure::new(format!("n{process} has stopped by itself: {reason}")))?;
         self.checker.lock().excused.insert(excuse);
         self.hosts.entry(process).and_modify(Host::wipe);
         self.start(process)
     }
 
     /// Tells the checker which empty machines reach no running seed of the established fleet.
-    fn note_who_is_alone(&self) {
+    fn record_isolated(&self) {
         let mut checker = self.checker.lock();
         let machines = || self.running().map(|process| process / SLOTS);
         for machine in machines() {
@@ -240,7 +240,7 @@ impl Fleet {
             let is_reached = |other: usize| {
                 established.contains(&other)
                     && self.plan.worker != Some(other)
-                    && self.apart.contains(&other) == self.apart.contains(&machine)
+                    && self.cut_off.contains(&other) == self.cut_off.contains(&machine)
             };
             if !established.is_empty()
                 && !established.contains(&machine)

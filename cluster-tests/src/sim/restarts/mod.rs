@@ -41,7 +41,7 @@ pub(super) fn random_plans(range: Range<u64>) -> Vec<String> {
 fn find(name: &str) -> Option<(Plan, Option<u64>)> {
     let number = |prefix| name.strip_prefix(prefix)?.parse::<u64>().ok();
     if let Some(number) = number("seed-") {
-        return Some((random::draw(number), Some(number)));
+        return Some((random::generate(number), Some(number)));
     }
     if let Some(number) = number("order-") {
         return Some((orders::all().get(usize::try_from(number).ok()?)?.plan(), Some(number)));

@@ -8,7 +8,7 @@ use super::plan::Step::{
 /// Returns the plans with their names.
 pub(super) fn all() -> Vec<(&'static str, Plan)> {
     let stale = || three().then([Cut(vec![2]), Wait(4_000)]);
-    let pods = |machines| Plan { has_name: true, is_unattended: true, ..Plan::new(machines) };
+    let pods = |machines| Plan { uses_dns: true, is_unattended: true, ..Plan::new(machines) };
     let durable = |machines, durable| Plan { durable, ..Plan::new(machines) }.form(3);
     let deploy = |plan| (0..3).fold(plan, |plan: Plan, old| plan.replace(old, old + 3));
     let roll = |plan: Plan, machine| plan.then([Stop(vec![machine])]).start(&[machine]);

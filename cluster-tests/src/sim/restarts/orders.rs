@@ -5,7 +5,7 @@
 
 use super::plan::{Plan, Step};
 use super::random::shuffle;
-use crate::harness::chance::Chance;
+use crate::harness::rng::Rng;
 
 /// One order.
 #[derive(Clone, Debug)]
@@ -21,13 +21,13 @@ pub(super) struct Order {
 /// Returns all orders. They are shuffled, so that any range is a sample.
 pub(super) fn all() -> Vec<Order> {
     let mut orders = Vec::new();
-    for (count, apart) in [(1, 0..0), (2, 1..2), (3, 0..3)] {
+    for (count, cut_off) in [(1, 0..0), (2, 1..2), (3, 0..3)] {
         for turns in sequences(count) {
             let mut cuts = vec![None];
-            cuts.extend(apart.clone().map(|machine| Some((machine, 2 * count))));
+            cuts.extend(cut_off.clone().map(|machine| Some((machine, 2 * count))));
             // A cut may also end while all machines are down.
             if (0..count).all(|machine| turns[..count].contains(&machine)) {
-                cuts.extend(apart.clone().map(|machine| Some((machine, count))));
+                cuts.extend(cut_off.clone().map(|machine| Some((machine, count))));
             }
             for cut in cuts {
                 orders.extend((0..1 << count).map(|kills| Order {
@@ -38,7 +38,7 @@ pub(super) fn all() -> Vec<Order> {
             }
         }
     }
-    shuffle(&mut Chance::new(Some(0)), &mut orders);
+    shuffle(&mut Rng::new(Some(0)), &mut orders);
     orders
 }
 
@@ -46,10 +46,10 @@ pub(super) fn all() -> Vec<Order> {
 fn sequences(count: usize) -> Vec<Vec<usize>> {
     let mut all: Vec<Vec<usize>> = vec![Vec::new()];
     for _ in 0..2 * count {
-        for begun in std::mem::take(&mut all) {
-            let taken = |machine| begun.iter().filter(|it| **it == machine).count();
-            let next = (0..count).filter(|it| taken(*it) < 2 && (*it != 2 || taken(1) > 0));
-            all.extend(next.map(|machine| [begun.as_slice(), &[machine]].concat()));
+        for prefix in std::mem::take(&mut all) {
+            let turns_of = |machine| prefix.iter().filter(|it| **it == machine).count();
+            let next = (0..count).filter(|it| turns_of(*it) < 2 && (*it != 2 || turns_of(1) > 0));
+            all.extend(next.map(|machine| [prefix.as_slice(), &[machine]].concat()));
         }
     }
     all

@@ -47,13 +47,13 @@ pub(super) struct Plan {
     /// The number of machines, with those that come later.
     pub(super) machines: usize,
     /// The machines that run two processes.
-    pub(super) doubles: Vec<usize>,
+    pub(super) two_process: Vec<usize>,
     /// The machines whose processes have data folders.
     pub(super) durable: Vec<usize>,
     /// A machine with `vote=false`. It is not a seed.
     pub(super) worker: Option<usize>,
     /// Whether the URL has a DNS name. It lists a machine from its first start until its removal.
-    pub(super) has_name: bool,
+    pub(super) uses_dns: bool,
     /// Whether `recover` is ruled out, even after a machine was lost.
     pub(super) is_unattended: bool,
     pub(super) steps: Vec<Step>,
@@ -100,15 +100,15 @@ impl fmt::Display for Step {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seeds = if self.has_name { "a DNS name" } else { "a list of addresses" };
+        let seeds = if self.uses_dns { "a DNS name" } else { "a list of addresses" };
         write!(f, "{} machines, {seeds}", self.machines)?;
-        for (what, machines) in [
-            ("two processes", self.doubles.as_slice()),
+        for (label, machines) in [
+            ("two processes", self.two_process.as_slice()),
             ("data folders", self.durable.as_slice()),
             ("vote=false", self.worker.as_slice()),
         ] {
             if !machines.is_empty() {
-                write!(f, ", {what} on {machines:?}")?;
+                write!(f, ", {label} on {machines:?}")?;
             }
         }
         f.write_str(":")?;

@@ -3,47 +3,47 @@
 //! Invariant: at the end of a plan the network is whole, and every machine runs or was removed.
 
 use super::plan::{Plan, Step};
-use crate::harness::chance::Chance;
+use crate::harness::rng::Rng;
 use crate::sim::setup::{odds, weighted};
 
 /// Returns the plan of `rng_seed`.
-pub(super) fn draw(rng_seed: u64) -> Plan {
-    let chance = &mut Chance::new(Some(rng_seed));
-    let count = weighted(chance, &[(14, 1), (36, 2), (38, 3), (8, 4), (4, 5)]).unwrap_or(3);
+pub(super) fn generate(rng_seed: u64) -> Plan {
+    let rng = &mut Rng::new(Some(rng_seed));
+    let count = weighted(rng, &[(14, 1), (36, 2), (38, 3), (8, 4), (4, 5)]).unwrap_or(3);
     let mut present: Vec<_> = (0..count).collect();
     let mut plan = Plan::new(count);
-    plan.has_name = odds(chance, 40);
-    plan.worker = (count > 1 && odds(chance, 15)).then_some(count - 1);
-    plan.doubles = (0..count).filter(|_| odds(chance, 40 / count)).collect();
-    if odds(chance, 15) {
+    plan.uses_dns = odds(rng, 40);
+    plan.worker = (count > 1 && odds(rng, 15)).then_some(count - 1);
+    plan.two_process = (0..count).filter(|_| odds(rng, 40 / count)).collect();
+    if odds(rng, 15) {
         plan.durable = (0..count).filter(|it| plan.worker != Some(*it)).collect();
     }
-    plan = match chance.below(4) {
+    plan = match rng.below(4) {
         0 => plan.form(count),
         1 => plan.then([Step::Start(present.clone()), Step::Settle]),
         _ => plan.then([Step::Start(present.clone()), Step::Settle, Step::AwaitVotes]),
     };
-    if odds(chance, 15) {
-        plan = deploy(plan, chance, &mut present);
-        if odds(chance, 50) {
+    if odds(rng, 15) {
+        plan = deploy(plan, rng, &mut present);
+        if odds(rng, 50) {
             return plan;
         }
-    } else if odds(chance, 20) {
-        plan = restart(plan, chance, &present, None);
+    } else if odds(rng, 20) {
+        plan = restart(plan, rng, &present, None);
     }
-    let lost = chance.pick(&present).filter(|_| odds(chance, 25));
-    restart(plan, chance, &present, lost)
+    let lost = rng.pick(&present).filter(|_| odds(rng, 25));
+    restart(plan, rng, &present, lost)
 }
 
 /// Puts `items` into a random order.
-pub(super) fn shuffle<T>(chance: &mut Chance, items: &mut [T]) {
+pub(super) fn shuffle<T>(rng: &mut Rng, items: &mut [T]) {
     for last in (1..items.len()).rev() {
-        items.swap(last, chance.below(last + 1));
+        items.swap(last, rng.below(last + 1));
     }
 }
 
 /// Replaces all servers by new machines. The first of them may reach the old ones late.
-fn deploy(mut plan: Plan, chance: &mut Chance, present: &mut [usize]) -> Plan {
+fn deploy(mut plan: Plan, rng: &mut Rng, present: &mut [usize]) -> Plan {
     let worker = plan.worker;
     for old in present.iter_mut().filter(|it| worker != Some(**it)) {
         let new = plan.machines;
@@ -51,7 +51,7 @@ fn deploy(mut plan: Plan, chance: &mut Chance, present: &mut [usize]) -> Plan {
         if plan.durable.contains(old) {
             plan.durable.push(new);
         }
-        if *old == 0 && odds(chance, 40) {
+        if *old == 0 && odds(rng, 40) {
             plan = plan.then([Step::Cut(vec![new])]).start(&[new]).then([Step::Heal]);
         }
         plan = plan.replace(std::mem::replace(old, new), new);
@@ -60,48 +60,48 @@ fn deploy(mut plan: Plan, chance: &mut Chance, present: &mut [usize]) -> Plan {
 }
 
 /// Ends some machines and starts them again, perhaps during a cut. `lost` loses its folders.
-fn restart(mut plan: Plan, chance: &mut Chance, present: &[usize], lost: Option<usize>) -> Plan {
+fn restart(mut plan: Plan, rng: &mut Rng, present: &[usize], lost: Option<usize>) -> Plan {
     let mut up = present.to_vec();
-    let mut is_cut = up.len() > 1 && odds(chance, 45);
+    let mut is_cut = up.len() > 1 && odds(rng, 45);
     if is_cut {
-        shuffle(chance, &mut up);
-        let apart = up[..=chance.below(up.len() / 2)].to_vec();
+        shuffle(rng, &mut up);
+        let cut_off = up[..=rng.below(up.len() / 2)].to_vec();
         plan =
-            plan.then([Step::Cut(apart), Step::Wait(chance.pick(&[0, 1_000, 4_000]).unwrap_or(0))]);
+            plan.then([Step::Cut(cut_off), Step::Wait(rng.pick(&[0, 1_000, 4_000]).unwrap_or(0))]);
     }
-    if let Some(machine) = chance.pick(&plan.doubles).filter(|it| up.contains(it)) {
-        let end = if odds(chance, 50) { Step::StopProcess } else { Step::KillProcess };
-        plan = plan.then([end(machine, chance.below(2))]).start(&[machine]);
+    if let Some(machine) = rng.pick(&plan.two_process).filter(|it| up.contains(it)) {
+        let end = if odds(rng, 50) { Step::StopProcess } else { Step::KillProcess };
+        plan = plan.then([end(machine, rng.below(2))]).start(&[machine]);
     }
-    shuffle(chance, &mut up);
-    if odds(chance, 50) {
-        up.truncate(1 + chance.below(up.len()));
+    shuffle(rng, &mut up);
+    if odds(rng, 50) {
+        up.truncate(1 + rng.below(up.len()));
     }
     let mut down = Vec::new();
     while !up.is_empty() || !down.is_empty() {
-        if is_cut && !down.is_empty() && odds(chance, 25) {
+        if is_cut && !down.is_empty() && odds(rng, 25) {
             (plan, is_cut) = (plan.then([Step::Heal]), false);
         }
-        if up.is_empty() || !down.is_empty() && odds(chance, 20) {
-            let group = take(chance, &mut down);
-            if odds(chance, 15) {
-                let most = chance.pick(&[300, 2_500, 5_500]).unwrap_or(0);
-                let wait = Step::Wait(chance.below(most) as u64);
+        if up.is_empty() || !down.is_empty() && odds(rng, 20) {
+            let group = take_group(rng, &mut down);
+            if odds(rng, 15) {
+                let max_ms = rng.pick(&[300, 2_500, 5_500]).unwrap_or(0);
+                let wait = Step::Wait(rng.below(max_ms) as u64);
                 plan = plan.then([Step::Start(group.clone()), wait, Step::Kill(group.clone())]);
             }
             plan = plan.start(&group);
             continue;
         }
-        let mut group = take(chance, &mut up);
-        plan.steps.extend(odds(chance, 30).then_some(Step::Load));
-        plan.steps.push(match chance.below(5) {
+        let mut group = take_group(rng, &mut up);
+        plan.steps.extend(odds(rng, 30).then_some(Step::Load));
+        plan.steps.push(match rng.below(5) {
             0 | 1 => Step::Stop(group.clone()),
             2 | 3 => Step::Kill(group.clone()),
             _ => Step::Reboot(group.clone()),
         });
         if let Some(lost) = lost.filter(|it| group.contains(it)) {
             let has_other_server = present.iter().any(|it| *it != lost && plan.worker != Some(*it));
-            if has_other_server && odds(chance, 30) {
+            if has_other_server && odds(rng, 30) {
                 plan.steps.push(Step::Remove(lost));
                 group.retain(|it| *it != lost);
             } else {
@@ -115,8 +115,8 @@ fn restart(mut plan: Plan, chance: &mut Chance, present: &[usize], lost: Option<
 }
 
 /// Takes one or more of `machines`, which must not be empty.
-fn take(chance: &mut Chance, machines: &mut Vec<usize>) -> Vec<usize> {
-    shuffle(chance, machines);
-    let left = if odds(chance, 50) { machines.len() - 1 } else { chance.below(machines.len() - 1) };
-    machines.split_off(left)
+fn take_group(rng: &mut Rng, machines: &mut Vec<usize>) -> Vec<usize> {
+    shuffle(rng, machines);
+    let keep = if odds(rng, 50) { machines.len() - 1 } else { rng.below(machines.len() - 1) };
+    machines.split_off(keep)
 }

@@ -12,7 +12,7 @@ use quorate::storage::Survival;
 use tokio::sync::mpsc;
 
 use super::checker::{Holder, Item};
-use super::clients::{Client, LOAD, Work};
+use super::clients::{Client, LOAD_TIME, Work};
 use super::machines::{Fleet, SLOTS, TICK};
 use super::plan::Step;
 use crate::harness::failure::{Outcome, ensure};
@@ -21,15 +21,15 @@ use crate::sim::run::Report;
 use crate::sim::setup::odds;
 
 /// How often a wait asks the nodes for their status.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a write waits for an election.
-const ELECTION_MAX: Duration = Duration::from_secs(1);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long [`Step::Await`] waits.
-const START_MAX: Duration = Duration::from_millis(6_400);
+const START_TIMEOUT: Duration = Duration::from_millis(6_400);
 /// How long a leave, a change of the voters, a merge or a recovery may take.
-const CHANGE_MAX: Duration = Duration::from_secs(15);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a whole fleet may take to become one ready cluster.
-const SETTLE_MAX: Duration = Duration::from_secs(45);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
 
 impl Fleet {
     /// Performs the plan up to its first finding.
@@ -92,19 +92,19 @@ impl Fleet {
             Step::Write => self.write()?,
             Step::Load => {
                 self.spawn_clients(Work::Load, Work::Load);
-                let time = self.chance.between(LOAD / 4, LOAD);
+                let time = self.rng.between(LOAD_TIME / 4, LOAD_TIME);
                 self.wait(time)?;
             }
             Step::Wait(millis) => self.wait(Duration::from_millis(*millis))?,
             Step::Await(machines) => {
                 let awaited = self.processes(machines);
-                self.until(START_MAX, POLL, |fleet| {
+                self.wait_until(START_TIMEOUT, POLL_INTERVAL, |fleet| {
                     awaited.iter().all(|it| fleet.ready(*it).is_some())
                 })?;
             }
             Step::AwaitVotes => {
                 let wanted = self.running().filter(|it| self.may_vote(*it)).count().min(3);
-                self.until(CHANGE_MAX, POLL, |fleet| {
+                self.wait_until(CHANGE_TIMEOUT, POLL_INTERVAL, |fleet| {
                     fleet
                         .running()
                         .all(|it| fleet.ready(it).is_some_and(|it| it.voters.len() >= wanted))
@@ -124,18 +124,18 @@ impl Fleet {
     }
 
     /// Returns `true` as soon as `is_done` does, or `false` after `most`.
-    fn until(
+    fn wait_until(
         &mut self,
-        most: Duration,
-        every: Duration,
+        timeout: Duration,
+        interval: Duration,
         is_done: impl Fn(&Self) -> bool,
     ) -> Outcome<bool> {
-        let end = self.now + most;
+        let end = self.now + timeout;
         while !is_done(self) {
             if self.now >= end {
                 return Ok(false);
             }
-            self.wait(every)?;
+            self.wait(interval)?;
         }
         Ok(true)
     }
@@ -149,13 +149,13 @@ impl Fleet {
         let status = self.hosts[&process].status()?;
         let is_ready = status.node.state == State::Ready;
         if !is_ready && status.node.reason.as_ref().is_none_or(String::is_empty) {
-            self.checker.lock().find(format!("n{process} waits, and gives no reason"));
+            self.checker.lock().report(format!("n{process} waits, and gives no reason"));
         }
         is_ready.then_some(status)
     }
 
     /// Returns `true` if all running nodes are ready in one cluster, whose leader is among them.
-    fn is_one(&self) -> bool {
+    fn is_converged(&self) -> bool {
         let all: Option<Vec<_>> = self.running().map(|it| self.ready(it)).collect();
         let all = all.unwrap_or_default();
         let views: BTreeSet<_> =
@@ -166,7 +166,9 @@ impl Fleet {
     /// Returns `true` if nothing is cut or down, and all nodes are one cluster.
     fn is_healthy(&self) -> bool {
         let present: Vec<_> = self.present.borrow().iter().copied().collect();
-        self.apart.is_empty() && self.running().eq(self.processes(&present)) && self.is_one()
+        self.cut_off.is_empty()
+            && self.running().eq(self.processes(&present))
+            && self.is_converged()
     }
 
     fn describe(&self) -> String {
@@ -180,22 +182,23 @@ impl Fleet {
 
     fn stop(&mut self, processes: &[usize]) -> Outcome {
         processes.iter().for_each(|it| self.hosts[it].leave());
-        let have_left = self
-            .until(CHANGE_MAX, TICK, |fleet| !fleet.running().any(|it| processes.contains(&it)))?;
-        ensure(have_left, || format!("a leave takes over {CHANGE_MAX:?}: {}", self.describe()))
+        let have_left = self.wait_until(CHANGE_TIMEOUT, TICK, |fleet| {
+            !fleet.running().any(|it| processes.contains(&it))
+        })?;
+        ensure(have_left, || format!("a leave takes over {CHANGE_TIMEOUT:?}: {}", self.describe()))
     }
 
     /// Starts a client at each ready node: a random one does `one`, and the rest do `others`.
     /// The returned channel gets a message for each that succeeds, and closes when all have ended.
     fn spawn_clients(&mut self, one: Work, others: Work) -> mpsc::Receiver<()> {
         let ready: Vec<_> = self.running().filter_map(|it| Some((it, self.ready(it)?))).collect();
-        let chosen = self.chance.below(ready.len());
+        let chosen = self.rng.below(ready.len());
         let (done, results) = mpsc::channel(self.hosts.len());
-        for (place, (process, status)) in ready.into_iter().enumerate() {
+        for (index, (process, status)) in ready.into_iter().enumerate() {
             let (machine, checker, done) = (process / SLOTS, self.checker.clone(), done.clone());
             let votes = status.voters.contains(&status.node.id);
             let holder = if votes { Holder::Machine(machine) } else { Holder::Process(process) };
-            let work = if place == chosen { one } else { others };
+            let work = if index == chosen { one } else { others };
             self.hosts[&process].spawn(|node| async move {
                 let client = Client { node, machine, holder, checker };
                 if client.run(work).await {
@@ -207,33 +210,35 @@ impl Fleet {
     }
 
     /// Runs clients to their end, and returns how many have succeeded.
-    fn serve(&mut self, one: Work, others: Work) -> Outcome<usize> {
+    fn run_clients(&mut self, one: Work, others: Work) -> Outcome<usize> {
         let results = self.spawn_clients(one, others);
-        self.until(CHANGE_MAX, TICK, |_| results.is_closed())?;
+        self.wait_until(CHANGE_TIMEOUT, TICK, |_| results.is_closed())?;
         Ok(results.len())
     }
 
     fn write(&mut self) -> Outcome {
         let is_first = self.checker.lock().writes.iter().all(|it| it.item.is_key());
-        let work =
-            if is_first || odds(&mut self.chance, 35) { Work::WriteAll } else { Work::Write };
+        let work = if is_first || odds(&mut self.rng, 35) { Work::WriteAll } else { Work::Write };
         let is_any_ready = |fleet: &Self| fleet.running().any(|it| fleet.ready(it).is_some());
         if !is_any_ready(self) {
             return Ok(());
         }
-        if self.serve(work, Work::Write)? == 0 && self.until(ELECTION_MAX, POLL, is_any_ready)? {
-            self.serve(work, Work::Write)?;
+        if self.run_clients(work, Work::Write)? == 0
+            && self.wait_until(ELECTION_TIMEOUT, POLL_INTERVAL, is_any_ready)?
+        {
+            self.run_clients(work, Work::Write)?;
         }
         // This read shows the checker who has a copy.
-        self.serve(Work::Read, Work::Read).map(drop)
+        self.run_clients(Work::Read, Work::Read).map(drop)
     }
 
     /// Returns `true` if the fleet is one cluster that answers at every node within `most`.
-    fn becomes_one(&mut self, most: Duration) -> Outcome<bool> {
-        let end = self.now + most;
+    fn await_converged(&mut self, timeout: Duration) -> Outcome<bool> {
+        let end = self.now + timeout;
         while self.now < end {
-            let is_one = self.until(5 * POLL, POLL, Self::is_one)?;
-            if self.serve(Work::Read, Work::Read)? == self.running().count() && is_one {
+            let converged =
+                self.wait_until(5 * POLL_INTERVAL, POLL_INTERVAL, Self::is_converged)?;
+            if self.run_clients(Work::Read, Work::Read)? == self.running().count() && converged {
                 return Ok(true);
             }
         }
@@ -242,15 +247,15 @@ impl Fleet {
 
     fn settle(&mut self) -> Outcome {
         if let Some(excuse) = self.may_wait.filter(|_| !self.plan.is_unattended)
-            && !self.becomes_one(CHANGE_MAX)?
+            && !self.await_converged(CHANGE_TIMEOUT)?
             && self.recover()?
         {
             self.checker.lock().excused.insert(excuse);
         }
-        let is_one = self.becomes_one(SETTLE_MAX)?;
+        let converged = self.await_converged(SETTLE_TIMEOUT)?;
         let help = self.recovered.map(|it| format!(" and recover at n{it}")).unwrap_or_default();
-        ensure(is_one, || {
-            format!("not one ready cluster after {SETTLE_MAX:?}{help}: {}", self.describe())
+        ensure(converged, || {
+            format!("not one ready cluster after {SETTLE_TIMEOUT:?}{help}: {}", self.describe())
         })
     }
 
@@ -263,9 +268,9 @@ impl Fleet {
         };
         let mut waiting: Vec<_> = self.running().filter(advises).collect();
         waiting.sort_by_key(|&process| {
-            let own = [Holder::Machine(process / SLOTS), Holder::Process(process)];
+            let holders = [Holder::Machine(process / SLOTS), Holder::Process(process)];
             let latest = self.checker.lock().writes.iter().rposition(|write| {
-                !write.round.is_apart && own.iter().any(|it| write.copies.contains(it))
+                !write.round.is_isolated && holders.iter().any(|it| write.copies.contains(it))
             });
             Reverse((latest, self.hosts[&process].status().map(|status| status.raft.last_log)))
         });
@@ -273,9 +278,10 @@ impl Fleet {
             let (done, result) = mpsc::channel(1);
             self.recovered = Some(process);
             self.hosts[&process].spawn(|node| async move {
-                let _is_told = node.recover().await.is_ok() && done.try_send(()).is_ok();
+                let _is_sent = node.recover().await.is_ok() && done.try_send(()).is_ok();
             });
-            if self.until(CHANGE_MAX, TICK, |_| result.is_closed())? && !result.is_empty() {
+            if self.wait_until(CHANGE_TIMEOUT, TICK, |_| result.is_closed())? && !result.is_empty()
+            {
                 return Ok(true);
             }
         }
@@ -287,15 +293,15 @@ impl Fleet {
     fn finish(&mut self) -> Outcome {
         self.perform(&Step::Settle)?;
         self.write()?;
-        let end = self.now + CHANGE_MAX;
+        let end = self.now + CHANGE_TIMEOUT;
         loop {
-            self.wait(3 * POLL)?;
+            self.wait(3 * POLL_INTERVAL)?;
             self.settle()?;
             if self.now >= end || self.checker.lock().uncarried.is_empty() {
                 break;
             }
         }
-        let served = self.serve(Work::Last, Work::Read)?;
+        let served = self.run_clients(Work::FinalRead, Work::Read)?;
         ensure(served == self.running().count(), || {
             format!("the last read fails: {}", self.describe())
         })

@@ -15,11 +15,11 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
-use crate::adapters::http::caller::{Caller, has_plain_host, is_foreign, text};
+use crate::adapters::http::caller::{Caller, has_trusted_host, header_str, is_cross_origin};
 use crate::node::config::Password;
 
 /// How long a wrong password is thought about.
-const PAUSE: Duration = Duration::from_millis(500);
+const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(500);
 
 /// The rule with its password.
 #[derive(Clone, Debug)]
@@ -32,48 +32,48 @@ enum Verdict {
     /// For this reason.
     Refused(&'static str),
     /// The password is missing.
-    Asked,
+    MissingPassword,
     /// The password is wrong.
-    Wrong,
+    WrongPassword,
 }
 
-const FOREIGN: &str = "this was asked by the page of another site";
-const CLOSED: &str = "This page is open to this machine only. To see it from elsewhere, set http.password_file in the \
+const CROSS_ORIGIN: &str = "this was asked by the page of another site";
+const LOCAL_ONLY: &str = "This page is open to this machine only. To see it from elsewhere, set http.password_file in the \
     configuration of the node, or use a tunnel: ssh -L 7380:127.0.0.1:7380 HOST, then http://127.0.0.1:7380";
-const UNNAMED: &str = "Without a password, ask for this page by an IP address or by 'localhost', as in http://127.0.0.1:7380";
+const UNTRUSTED_HOST: &str = "Without a password, ask for this page by an IP address or by 'localhost', as in http://127.0.0.1:7380";
 
 impl Admission {
     pub(super) fn new(password: Option<Password>) -> Self {
         Self(password.map(Arc::new))
     }
 
-    fn judge(&self, caller: Caller, headers: &HeaderMap) -> Verdict {
-        if is_foreign(headers) {
-            return Verdict::Refused(FOREIGN);
+    fn check(&self, caller: Caller, headers: &HeaderMap) -> Verdict {
+        if is_cross_origin(headers) {
+            return Verdict::Refused(CROSS_ORIGIN);
         }
         let is_local = caller.is_local(headers);
-        if is_local && has_plain_host(headers) {
+        if is_local && has_trusted_host(headers) {
             return Verdict::Admitted;
         }
         let Some(password) = &self.0 else {
-            return Verdict::Refused(if is_local { UNNAMED } else { CLOSED });
+            return Verdict::Refused(if is_local { UNTRUSTED_HOST } else { LOCAL_ONLY });
         };
-        match text(headers, "authorization").map(given) {
-            None => Verdict::Asked,
+        match header_str(headers, "authorization").map(basic_password) {
+            None => Verdict::MissingPassword,
             Some(Some(given)) if password.matches(&given) => Verdict::Admitted,
-            Some(_) => Verdict::Wrong,
+            Some(_) => Verdict::WrongPassword,
         }
     }
 }
 
 /// The password of `Basic` credentials; the name before it may be any.
-fn given(credentials: &str) -> Option<Vec<u8>> {
+fn basic_password(credentials: &str) -> Option<Vec<u8>> {
     let (scheme, encoded) = credentials.split_once(' ')?;
     let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
-    let name = decoded.iter().position(|byte| *byte == b':')?;
+    let colon = decoded.iter().position(|byte| *byte == b':')?;
     scheme
         .eq_ignore_ascii_case("basic")
-        .then(|| decoded.get(name + 1..).unwrap_or_default().to_vec())
+        .then(|| decoded.get(colon + 1..).unwrap_or_default().to_vec())
 }
 
 /// Lets a request through, or answers it.
@@ -83,16 +83,17 @@ pub(super) async fn admit(
     request: Request,
     next: Next,
 ) -> Response {
-    let verdict = admission.judge(caller, request.headers());
-    if verdict == Verdict::Wrong {
-        tokio::time::sleep(PAUSE).await;
+    let verdict = admission.check(caller, request.headers());
+    if verdict == Verdict::WrongPassword {
+        tokio::time::sleep(WRONG_PASSWORD_DELAY).await;
     }
     match verdict {
         Verdict::Admitted => next.run(request).await,
         Verdict::Refused(why) => (StatusCode::FORBIDDEN, format!("{why}\n")).into_response(),
-        Verdict::Asked | Verdict::Wrong => {
-            let ask = [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate\", charset=\"UTF-8\"")];
-            (StatusCode::UNAUTHORIZED, ask, "The password of http.password_file is needed.\n")
+        Verdict::MissingPassword | Verdict::WrongPassword => {
+            let challenge =
+                [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate\", charset=\"UTF-8\"")];
+            (StatusCode::UNAUTHORIZED, challenge, "The password of http.password_file is needed.\n")
                 .into_response()
         }
     }
@@ -104,55 +105,57 @@ mod tests {
 
     use super::*;
 
-    const HERE: &str = "127.0.0.1";
-    const ELSEWHERE: &str = "10.0.0.9";
+    const LOCAL_IP: &str = "127.0.0.1";
+    const REMOTE_IP: &str = "10.0.0.9";
 
-    fn judge(password: Option<&str>, caller: &str, headers: &[(&str, &str)]) -> Verdict {
+    fn check(password: Option<&str>, caller: &str, headers: &[(&str, &str)]) -> Verdict {
         let header = |(name, value): &(&str, &str)| {
             (name.parse::<HeaderName>().unwrap(), HeaderValue::from_str(value).unwrap())
         };
         let admission = Admission::new(password.map(|text| Password::new(text.to_owned())));
         let caller = Caller::new(caller.parse().unwrap(), Some("10.0.0.1".parse().unwrap()));
-        admission.judge(caller, &headers.iter().map(header).collect())
+        admission.check(caller, &headers.iter().map(header).collect())
     }
 
     #[test]
     fn this_machine_needs_no_password_and_others_need_one() {
         let host = ("host", "10.0.0.1:7380");
-        for caller in [HERE, "::1", "::ffff:127.0.0.1", "10.0.0.1"] {
-            assert_eq!(judge(None, caller, &[host]), Verdict::Admitted, "{caller}");
+        for caller in [LOCAL_IP, "::1", "::ffff:127.0.0.1", "10.0.0.1"] {
+            assert_eq!(check(None, caller, &[host]), Verdict::Admitted, "{caller}");
         }
-        assert_eq!(judge(None, ELSEWHERE, &[host]), Verdict::Refused(CLOSED));
-        assert_eq!(judge(Some("a:b"), ELSEWHERE, &[host]), Verdict::Asked);
+        assert_eq!(check(None, REMOTE_IP, &[host]), Verdict::Refused(LOCAL_ONLY));
+        assert_eq!(check(Some("a:b"), REMOTE_IP, &[host]), Verdict::MissingPassword);
         // "x:a:b" and "a:b"
-        for (given, verdict) in
-            [("eDphOmI=", Verdict::Admitted), ("YTpi", Verdict::Wrong), ("?", Verdict::Wrong)]
-        {
+        for (given, verdict) in [
+            ("eDphOmI=", Verdict::Admitted),
+            ("YTpi", Verdict::WrongPassword),
+            ("?", Verdict::WrongPassword),
+        ] {
             let credentials = format!("Basic {given}");
             let headers = [host, ("authorization", credentials.as_str())];
-            assert_eq!(judge(Some("a:b"), ELSEWHERE, &headers), verdict, "{given}");
+            assert_eq!(check(Some("a:b"), REMOTE_IP, &headers), verdict, "{given}");
         }
     }
 
     #[test]
-    fn a_proxy_of_this_machine_does_not_lend_its_address() {
-        let headers = [("host", "127.0.0.1:7380"), ("x-forwarded-for", ELSEWHERE)];
-        assert_eq!(judge(None, HERE, &headers), Verdict::Refused(CLOSED));
-        assert_eq!(judge(Some("p"), HERE, &headers), Verdict::Asked);
+    fn request_through_local_proxy_is_not_local() {
+        let headers = [("host", "127.0.0.1:7380"), ("x-forwarded-for", REMOTE_IP)];
+        assert_eq!(check(None, LOCAL_IP, &headers), Verdict::Refused(LOCAL_ONLY));
+        assert_eq!(check(Some("p"), LOCAL_IP, &headers), Verdict::MissingPassword);
     }
 
     #[test]
-    fn a_site_whose_name_leads_here_is_refused() {
+    fn dns_rebinding_is_refused() {
         for (name, verdict) in [
-            ("evil.example:7380", Verdict::Refused(UNNAMED)),
-            ("localhost.evil.example", Verdict::Refused(UNNAMED)),
+            ("evil.example:7380", Verdict::Refused(UNTRUSTED_HOST)),
+            ("localhost.evil.example", Verdict::Refused(UNTRUSTED_HOST)),
             ("localhost:7380", Verdict::Admitted),
             ("[::1]:7380", Verdict::Admitted),
             ("[::1]", Verdict::Admitted),
         ] {
-            assert_eq!(judge(None, HERE, &[("host", name)]), verdict, "{name}");
+            assert_eq!(check(None, LOCAL_IP, &[("host", name)]), verdict, "{name}");
         }
-        assert_eq!(judge(None, HERE, &[]), Verdict::Refused(UNNAMED));
+        assert_eq!(check(None, LOCAL_IP, &[]), Verdict::Refused(UNTRUSTED_HOST));
     }
 
     #[test]
@@ -160,10 +163,10 @@ mod tests {
         let host = ("host", "localhost:7380");
         let elsewhere = ("sec-fetch-site", "cross-site");
         let link = [host, elsewhere, ("sec-fetch-mode", "navigate")];
-        assert_eq!(judge(None, HERE, &link), Verdict::Admitted);
-        assert_eq!(judge(None, HERE, &[host, elsewhere]), Verdict::Refused(FOREIGN));
-        let origin = |origin| judge(None, HERE, &[host, ("origin", origin)]);
-        assert_eq!(origin("http://evil.example"), Verdict::Refused(FOREIGN));
+        assert_eq!(check(None, LOCAL_IP, &link), Verdict::Admitted);
+        assert_eq!(check(None, LOCAL_IP, &[host, elsewhere]), Verdict::Refused(CROSS_ORIGIN));
+        let origin = |origin| check(None, LOCAL_IP, &[host, ("origin", origin)]);
+        assert_eq!(origin("http://evil.example"), Verdict::Refused(CROSS_ORIGIN));
         assert_eq!(origin("http://localhost:7380"), Verdict::Admitted);
     }
 }

@@ -15,7 +15,7 @@ use crate::command::{Command, Operation, Reply, Request};
 use crate::node::{Consistency, Node};
 
 /// Which command counts the elements of a type.
-const LENGTHS: [(&str, &str); 6] = [
+const LENGTH_COMMANDS: [(&str, &str); 6] = [
     ("string", "STRLEN"),
     ("list", "LLEN"),
     ("set", "SCARD"),
@@ -41,51 +41,59 @@ struct Key {
 
 /// All that is known under one name.
 #[derive(Debug, Serialize)]
-pub(super) struct Found {
+pub(super) struct KeyLookup {
     name: String,
     keys: Vec<Key>,
     /// The process of the room of Colyseus with this id, if one is listed.
     room: Option<String>,
 }
 
-pub(super) async fn answer(State(node): State<Node>, Path(name): Path<String>) -> Json<Found> {
+pub(super) async fn handle(State(node): State<Node>, Path(name): Path<String>) -> Json<KeyLookup> {
     let key = Bytes::from(name.clone());
     let mut keys = Vec::new();
     for database in 0..DATABASES {
-        let asked = [&["TYPE"][..], &["PTTL"], &["MEMORY", "USAGE"]];
-        let [kind, left, bytes] = &ask(&node, database, &key, &asked).await[..] else { continue };
+        let commands = [&["TYPE"][..], &["PTTL"], &["MEMORY", "USAGE"]];
+        let [kind, ttl, bytes] = &read_local(&node, database, &key, &commands).await[..] else {
+            continue;
+        };
         let Reply::Status(kind) = kind else { continue };
         if *kind == "none" {
             continue;
         }
-        let length = LENGTHS.iter().find(|(of, _)| of == kind).map(|(_, command)| [*command]);
+        let length =
+            LENGTH_COMMANDS.iter().find(|(of, _)| of == kind).map(|(_, command)| [*command]);
         let length = match &length {
             Some(length) => {
-                ask(&node, database, &key, &[&length[..]]).await.first().and_then(number)
+                read_local(&node, database, &key, &[&length[..]]).await.first().and_then(number)
             }
             None => None,
         };
         keys.push(Key {
             database,
             kind: (*kind).to_owned(),
-            expires_ms: number(left).filter(|left| *left >= 0),
+            expires_ms: number(ttl).filter(|ttl| *ttl >= 0),
             length,
             bytes: number(bytes),
             owners: node.owners_of_key(database, &key),
         });
     }
     let room = rooms::process_of(&node, &key);
-    Json(Found { name, keys, room })
+    Json(KeyLookup { name, keys, room })
 }
 
 /// Reads this node's state. What cannot be asked is left out.
-async fn ask(node: &Node, database: u8, key: &Bytes, asked: &[&[&'static str]]) -> Vec<Reply> {
+async fn read_local(
+    node: &Node,
+    database: u8,
+    key: &Bytes,
+    commands: &[&[&'static str]],
+) -> Vec<Reply> {
     let request = |words: &&[&'static str]| {
         let words = words.iter().map(|word| Bytes::from_static(word.as_bytes()));
         let words: Vec<_> = words.chain([key.clone()]).collect();
         Some(Request::One(Operation::new(database, Command::parse(&words).ok()?)))
     };
-    let requests: Vec<_> = asked.iter().filter_map(request).collect();
+    let requests: Vec<_> = commands.iter().filter_map(request).collect();
     node.read(&requests, Consistency::Local).await.unwrap_or_default()
 }
 

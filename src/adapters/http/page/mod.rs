@@ -52,7 +52,7 @@ const FILES: &[(&str, &str, &str)] = &[
 ];
 
 /// What a browser is told with each answer.
-const HEADERS: [(&str, &str); 6] = [
+const SECURITY_HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -71,23 +71,25 @@ const HEADERS: [(&str, &str); 6] = [
 /// When the file of the password cannot be read, or holds none.
 pub(super) fn router(node: Node, config: &Config) -> io::Result<Router> {
     let admission = Admission::new(password(config)?);
-    Ok(routes(node).layer(from_fn_with_state(admission, admit)).layer(map_response(guarded)))
+    Ok(routes(node)
+        .layer(from_fn_with_state(admission, admit))
+        .layer(map_response(add_security_headers)))
 }
 
 /// The same for a server that has a login of its own.
 pub(super) fn without_password(node: Node) -> Router {
-    routes(node).layer(map_response(guarded))
+    routes(node).layer(map_response(add_security_headers))
 }
 
 fn routes(node: Node) -> Router {
     Router::new()
         .route("/", get(|| async { file(HTML, include_str!("page.html")) }))
-        .route("/page/{file}", get(part))
+        .route("/page/{file}", get(asset))
         .route("/page/cluster", get(cluster))
         .route("/page/history", get(history))
         .route("/page/rooms/{from}", get(rooms::all))
-        .route("/page/rooms/{from}/{*find}", get(rooms::found))
-        .route("/page/key/{*name}", get(key::answer))
+        .route("/page/rooms/{from}/{*find}", get(rooms::search))
+        .route("/page/key/{*name}", get(key::handle))
         .with_state(node)
 }
 
@@ -100,9 +102,9 @@ pub(super) fn password(config: &Config) -> io::Result<Option<Password>> {
     if password.is_empty() { Err(failed(&"it is empty")) } else { Ok(Some(password)) }
 }
 
-async fn guarded(mut response: Response) -> Response {
+async fn add_security_headers(mut response: Response) -> Response {
     let headers = response.headers_mut();
-    for (name, value) in HEADERS {
+    for (name, value) in SECURITY_HEADERS {
         headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
     }
     response
@@ -112,7 +114,7 @@ fn file(kind: &'static str, text: &'static str) -> Response {
     ([(header::CONTENT_TYPE, kind)], text).into_response()
 }
 
-async fn part(Path(name): Path<String>) -> Response {
+async fn asset(Path(name): Path<String>) -> Response {
     match FILES.iter().find(|(file, ..)| *file == name) {
         Some((_, kind, text)) => file(kind, text),
         None => StatusCode::NOT_FOUND.into_response(),
@@ -144,5 +146,5 @@ async fn cluster(State(node): State<Node>) -> Json<Cluster> {
 }
 
 async fn history(State(node): State<Node>) -> Json<Vec<Entry>> {
-    Json(node.entries().await)
+    Json(node.history_entries().await)
 }

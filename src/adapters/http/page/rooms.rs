@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{HashCommand, Operation, Reply, Request};
 use crate::ids::NodeId;
-use crate::node::overview::{Holder, Life, Process};
+use crate::node::overview::{ElementOwner, Process, ProcessState};
 use crate::node::{Consistency, Node};
 
 /// The hash that has the rows.
-const KEY: &[u8] = b"roomcaches";
+const ROOMS_KEY: &[u8] = b"roomcaches";
 /// The hash in which each Colyseus process has a field from its start on, also without rooms.
 const PROCESSES_KEY: &[u8] = b"roomcount";
 /// The hash in which `quorate/colyseus` says why a room cannot move.
@@ -104,23 +104,25 @@ pub(super) struct Rooms {
 /// Who holds the rows, and what is known of those processes.
 #[derive(Default)]
 struct Owners {
-    holders: BTreeMap<Bytes, Holder>,
+    holders: BTreeMap<Bytes, ElementOwner>,
     processes: BTreeMap<NodeId, Process>,
 }
 
 impl Owners {
     fn read(node: &Node) -> Self {
-        Self { holders: node.holders(0, KEY), processes: node.processes() }
+        Self { holders: node.element_owners(0, ROOMS_KEY), processes: node.processes() }
     }
 
     /// A row outlives its process until the session ends, which takes a leader.
     fn is_gone(&self, room: &[u8]) -> bool {
         let process = self.holders.get(room).and_then(|it| self.processes.get(&it.node));
-        process.is_some_and(|it| matches!(it.life, Life::Left | Life::Silent | Life::Died))
+        process.is_some_and(|it| {
+            matches!(it.life, ProcessState::Left | ProcessState::Silent | ProcessState::Died)
+        })
     }
 
     /// The node that runs in the process of a room, and its name.
-    fn of(&self, room: &[u8]) -> Option<(NodeId, Cow<'_, str>)> {
+    fn node_of(&self, room: &[u8]) -> Option<(NodeId, Cow<'_, str>)> {
         let node = self.holders.get(room).filter(|it| !it.is_client)?.node;
         let name = self.processes.get(&node).map(|it| Cow::from(&it.name));
         Some((node, name.unwrap_or_else(|| node.to_string().into())))
@@ -132,25 +134,26 @@ pub(super) fn process_of(node: &Node, room: &[u8]) -> Option<String> {
     if Owners::read(node).is_gone(room) {
         return None;
     }
-    node.owners_of_elements(0, KEY).remove(room)
+    node.owners_of_elements(0, ROOMS_KEY).remove(room)
 }
 
 pub(super) async fn all(state: State<Node>, Path(from): Path<usize>) -> Json<Rooms> {
-    found(state, Path((from, String::new()))).await
+    search(state, Path((from, String::new()))).await
 }
 
-pub(super) async fn found(
+pub(super) async fn search(
     State(node): State<Node>,
-    Path((from, find)): Path<(usize, String)>,
+    Path((from, query)): Path<(usize, String)>,
 ) -> Json<Rooms> {
     let request = |key| {
         let command = HashCommand::GetAll { key: Bytes::from_static(key) };
         Request::One(Operation::new(0, command.into()))
     };
-    let requests = [KEY, PROCESSES_KEY, OBSTACLES_KEY].map(request);
+    let requests = [ROOMS_KEY, PROCESSES_KEY, OBSTACLES_KEY].map(request);
     let replies = node.read(&requests, Consistency::Local).await;
-    let mut hashes = replies.unwrap_or_default().into_iter().map(texts);
-    let mut rooms = listed(&hashes.next().unwrap_or_default(), &Owners::read(&node), from, &find);
+    let mut hashes = replies.unwrap_or_default().into_iter().map(hash_entries);
+    let mut rooms =
+        list_rooms(&hashes.next().unwrap_or_default(), &Owners::read(&node), from, &query);
     rooms.is_game |= hashes.next().is_some_and(|processes| !processes.is_empty());
     rooms.obstacles = obstacles(&hashes.next().unwrap_or_default());
     Json(rooms)
@@ -177,18 +180,18 @@ fn obstacles(texts: &[Bytes]) -> Vec<Obstacle> {
 }
 
 /// The fields and values of a hash, in turn.
-fn texts(reply: Reply) -> Vec<Bytes> {
+fn hash_entries(reply: Reply) -> Vec<Bytes> {
     let Reply::Map(words) = reply else { return Vec::new() };
     let text = |word| if let Reply::Bulk(text) = word { Some(text) } else { None };
     words.into_iter().filter_map(text).collect()
 }
 
 /// Lays the rows out, those with most players first. `texts` has rooms and rows in turn.
-fn listed(texts: &[Bytes], owners: &Owners, from: usize, find: &str) -> Rooms {
-    let find = find.to_lowercase();
+fn list_rooms(texts: &[Bytes], owners: &Owners, from: usize, query: &str) -> Rooms {
+    let query = query.to_lowercase();
     let (mut processes, mut kinds) = (Groups::new(), Groups::new());
     let (mut total, mut players, mut unreadable) = (0usize, 0u64, 0usize);
-    let mut found: Vec<(Row<'_>, Cow<'_, str>)> = Vec::new();
+    let mut matching: Vec<(Row<'_>, Cow<'_, str>)> = Vec::new();
     for pair in texts.chunks_exact(2) {
         let [id, text] = pair else { continue };
         if owners.is_gone(id) {
@@ -200,17 +203,17 @@ fn listed(texts: &[Bytes], owners: &Owners, from: usize, find: &str) -> Rooms {
             continue;
         };
         players = players.saturating_add(row.clients);
-        let (node, name) = owners.of(id).unzip();
+        let (node, name) = owners.node_of(id).unzip();
         let process = name.unwrap_or_else(|| row.process_id.clone());
         add(&mut processes, (node, process.clone()), row.clients);
         add(&mut kinds, (None, row.name.clone()), row.clients);
         let names = [&row.room_id, &row.name, &row.process_id, &process];
-        if find.is_empty() || names.iter().any(|name| name.to_lowercase().contains(&find)) {
-            found.push((row, process));
+        if query.is_empty() || names.iter().any(|name| name.to_lowercase().contains(&query)) {
+            matching.push((row, process));
         }
     }
-    found.sort_by(|(a, _), (b, _)| (b.clients, &a.room_id).cmp(&(a.clients, &b.room_id)));
-    let count = found.len();
+    matching.sort_by(|(a, _), (b, _)| (b.clients, &a.room_id).cmp(&(a.clients, &b.room_id)));
+    let count = matching.len();
     let room = |(row, process): (Row<'_>, Cow<'_, str>)| Room {
         id: row.room_id.into_owned(),
         name: row.name.into_owned(),
@@ -229,7 +232,7 @@ fn listed(texts: &[Bytes], owners: &Owners, from: usize, find: &str) -> Rooms {
         kinds: largest(kinds),
         found: count,
         from,
-        rooms: found.into_iter().skip(from).take(ROOMS_MAX).map(room).collect(),
+        rooms: matching.into_iter().skip(from).take(ROOMS_MAX).map(room).collect(),
         obstacles: Vec::new(),
     }
 }
@@ -275,38 +278,38 @@ mod tests {
     fn rooms_that_cannot_move_are_grouped_by_their_reason() {
         let long = "a".repeat(1_000);
         let texts = ["r1", long.as_str(), "r2", "timer", "r3", "timer"];
-        let found = obstacles(&texts.map(|text| Bytes::from(text.to_owned())));
-        assert_eq!(found[0], Obstacle { reason: "timer".into(), rooms: 2, example: "r2".into() });
-        assert_eq!((found.len(), found[1].reason.len()), (2, REASON_MAX));
+        let groups = obstacles(&texts.map(|text| Bytes::from(text.to_owned())));
+        assert_eq!(groups[0], Obstacle { reason: "timer".into(), rooms: 2, example: "r2".into() });
+        assert_eq!((groups.len(), groups[1].reason.len()), (2, REASON_MAX));
     }
 
     #[test]
-    fn fullest_rooms_come_first_and_a_page_at_once() {
-        let all = listed(&rows(250), &Owners::default(), 0, "");
+    fn rooms_are_sorted_by_players_and_paginated() {
+        let all = list_rooms(&rows(250), &Owners::default(), 0, "");
         assert_eq!((all.total, all.players, all.found, all.rooms.len()), (250, 31_125, 250, 25));
         assert_eq!((all.rooms[0].id.as_str(), all.rooms[0].clients), ("r249", 249));
         assert_eq!((all.processes.len(), all.kinds.len(), all.unreadable), (3, 2, 0));
-        let last = listed(&rows(250), &Owners::default(), 240, "");
+        let last = list_rooms(&rows(250), &Owners::default(), 240, "");
         assert_eq!((last.rooms.len(), last.rooms[9].id.as_str()), (10, "r0"));
-        assert!(listed(&rows(250), &Owners::default(), usize::MAX, "").rooms.is_empty());
+        assert!(list_rooms(&rows(250), &Owners::default(), usize::MAX, "").rooms.is_empty());
     }
 
     #[test]
-    fn rooms_are_found_by_their_names_and_shown_with_their_process_unless_it_is_gone() {
+    fn search_matches_names_and_omits_rooms_of_dead_processes() {
         let mut texts = rows(10);
         texts.extend([Bytes::from("x"), Bytes::from("no row")]);
         let mut owners = Owners::default();
         for (room, number, is_client, life) in [
-            ("r7", 2, false, Life::Running),
-            ("r3", 2, true, Life::Running),
-            ("r1", 3, false, Life::Died),
-            ("r2", 4, false, Life::Silent),
+            ("r7", 2, false, ProcessState::Running),
+            ("r3", 2, true, ProcessState::Running),
+            ("r1", 3, false, ProcessState::Died),
+            ("r2", 4, false, ProcessState::Silent),
         ] {
             let (node, name) = (NodeId::from_random(number), format!("game-{number}"));
-            owners.holders.insert(Bytes::from(room), Holder { node, is_client });
+            owners.holders.insert(Bytes::from(room), ElementOwner { node, is_client });
             owners.processes.insert(node, Process { name, pid: None, life });
         }
-        let chats = listed(&texts, &owners, 0, "CHAT");
+        let chats = list_rooms(&texts, &owners, 0, "CHAT");
         assert_eq!((chats.total, chats.players, chats.unreadable, chats.found), (9, 42, 1, 4));
         let processes: Vec<_> = chats.rooms.iter().map(|room| room.process.as_str()).collect();
         assert_eq!(processes, ["p0", "game-2", "p2", "p0"]);

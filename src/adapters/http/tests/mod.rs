@@ -10,7 +10,7 @@ use axum::Router;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::recover::Recover;
+use super::recover::RecoverFn;
 use super::{Access, Config, Error, Server};
 use crate::consensus::{Recovered, Refusal};
 use crate::ids::{FormationId, NodeId};
@@ -79,14 +79,19 @@ fn status(state: State, reason: Option<&str>) -> Status {
         bound: 3,
         waiting: 0,
         manager: None,
-        requests: RequestsStatus { count: 10, failed: 2, micros: 1_500_000, classes: classes() },
+        requests: RequestsStatus {
+            count: 10,
+            failed: 2,
+            micros: 1_500_000,
+            classes: latency_buckets(),
+        },
         messages: MessagesStatus { published: 21, unreliable: 22, delivered: 23 },
         keys: BTreeMap::from([("hash", 4)]),
     }
 }
 
 /// Seven requests in the first class of time, and three that took longer than all.
-fn classes() -> Vec<u64> {
+fn latency_buckets() -> Vec<u64> {
     let mut classes = vec![0; 15];
     (classes[0], classes[14]) = (7, 3);
     classes
@@ -129,12 +134,12 @@ async fn open(config: &Config, state: State, reason: Option<&'static str>) -> Se
 }
 
 /// A node that has lost its majority once, and then has it again.
-fn recover() -> Recover {
-    let is_led = AtomicBool::new(false);
+fn recover() -> RecoverFn {
+    let has_leader = AtomicBool::new(false);
     Arc::new(move || {
-        let was_led = is_led.swap(true, Ordering::SeqCst);
+        let had_leader = has_leader.swap(true, Ordering::SeqCst);
         Box::pin(async move {
-            if was_led {
+            if had_leader {
                 return Err(Refusal::Led { leader: "node 1".to_owned() });
             }
             let before = FormationId::first(7);
@@ -145,10 +150,10 @@ fn recover() -> Recover {
 
 /// Gives the status line and the body of one answer.
 async fn get(server: &Server, path: &str) -> (String, String) {
-    ask(server, &format!("GET {path} HTTP/1.1\r\nHost: a\r\n")).await
+    send(server, &format!("GET {path} HTTP/1.1\r\nHost: a\r\n")).await
 }
 
-async fn ask(server: &Server, head: &str) -> (String, String) {
+async fn send(server: &Server, head: &str) -> (String, String) {
     let mut stream = TcpStream::connect(server.address()).await.unwrap();
     let request = format!("{head}Connection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -175,7 +180,7 @@ async fn ready_node_answers_every_path() {
 }
 
 #[tokio::test]
-async fn a_leader_whose_majority_is_gone_is_none() {
+async fn halted_node_reports_no_leader() {
     for (state, has_leader) in [(State::Ready, 1), (State::Halted, 0)] {
         let server = open(&Config::default(), state, None).await;
         let text = get(&server, "/metrics").await.1;
@@ -231,7 +236,7 @@ async fn node_that_cannot_serve_says_why() {
 }
 
 #[tokio::test]
-async fn silent_client_is_let_go_and_its_place_goes_to_the_next() {
+async fn idle_client_times_out_and_frees_its_slot() {
     let request_timeout = Duration::from_millis(200);
     let config = Config { connections_max: 1, request_timeout, ..Config::default() };
     let server = open(&config, State::Ready, None).await;
@@ -244,7 +249,7 @@ async fn silent_client_is_let_go_and_its_place_goes_to_the_next() {
 }
 
 #[tokio::test]
-async fn endless_request_is_refused_before_it_is_held() {
+async fn oversized_headers_are_rejected() {
     let server = open(&Config::default(), State::Ready, None).await;
     let mut stream = TcpStream::connect(server.address()).await.unwrap();
     let line = format!("x-{}: y\r\n", "a".repeat(1_000));
@@ -257,7 +262,7 @@ async fn endless_request_is_refused_before_it_is_held() {
 }
 
 #[tokio::test]
-async fn taken_address_is_an_error_that_names_it() {
+async fn bind_error_names_the_address() {
     let server = open(&Config::default(), State::Ready, None).await;
     let config = Config { listen: server.address(), ..Config::default() };
     let again = Server::start(
@@ -273,27 +278,27 @@ async fn taken_address_is_an_error_that_names_it() {
 }
 
 #[tokio::test]
-async fn recover_is_taken_from_an_operator_and_answers_what_was_done_or_why_not() {
+async fn recover_requires_an_operator_and_reports_the_outcome() {
     let server = open(&Config::default(), State::Halted, Some("no leader")).await;
     let post = "POST /recover HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n";
-    let (status, text) = ask(&server, post).await;
+    let (status, text) = send(&server, post).await;
     assert!(status.contains("403") && text.contains("header 'quorate-recover'"), "{text}");
     assert!(get(&server, "/recover").await.0.contains("405"));
-    let meant = format!("{post}quorate-recover: yes\r\n");
-    let (status, text) = ask(&server, &format!("{meant}X-Forwarded-For: 10.0.0.9\r\n")).await;
+    let confirmed = format!("{post}quorate-recover: yes\r\n");
+    let (status, text) = send(&server, &format!("{confirmed}X-Forwarded-For: 10.0.0.9\r\n")).await;
     assert!(status.contains("403") && text.contains("from the machine of this node"), "{text}");
     // A site whose name leads here.
-    let (status, _) = ask(&server, &meant.replace("localhost", "evil.example")).await;
+    let (status, _) = send(&server, &confirmed.replace("localhost", "evil.example")).await;
     assert!(status.contains("403"), "{status}");
-    let (status, text) = ask(&server, &meant).await;
-    let told: serde_json::Value = serde_json::from_str(&text).unwrap();
+    let (status, text) = send(&server, &confirmed).await;
+    let report: serde_json::Value = serde_json::from_str(&text).unwrap();
     assert!(status.contains("200"));
     assert_eq!(
-        (&told["epoch"], &told["last"], &told["voters"]),
+        (&report["epoch"], &report["last"], &report["voters"]),
         (&2.into(), &17.into(), &3.into())
     );
-    assert!(told["lost"].as_str().unwrap().contains("acknowledged"));
-    let (status, text) = ask(&server, &meant).await;
+    assert!(report["lost"].as_str().unwrap().contains("acknowledged"));
+    let (status, text) = send(&server, &confirmed).await;
     assert!(status.contains("409") && text.contains("leader with a quorum (node 1)"), "{text}");
 }
 
@@ -302,18 +307,18 @@ async fn every_metric_of_the_dashboard_and_the_alerts_exists() {
     let server = open(&Config::default(), State::Ready, None).await;
     let text = get(&server, "/metrics").await.1;
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy");
-    let is_part = |c: char| !c.is_ascii_alphanumeric() && c != '_';
-    let mut found = 0;
+    let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '_';
+    let mut count = 0;
     for file in ["grafana.json", "alerts.yml"] {
         let file = std::fs::read_to_string(folder.join(file)).unwrap();
         for name in file
-            .split(is_part)
+            .split(is_separator)
             .filter(|name| name.starts_with("quorate_") || name.starts_with("process_"))
         {
-            let is_there = ["{", " "].iter().any(|next| text.contains(&format!("\n{name}{next}")));
-            assert!(is_there, "there is no metric {name}");
-            found += 1;
+            let exists = ["{", " "].iter().any(|next| text.contains(&format!("\n{name}{next}")));
+            assert!(exists, "there is no metric {name}");
+            count += 1;
         }
     }
-    assert!(found > 20, "{found} metrics were found");
+    assert!(count > 20, "{count} metrics were found");
 }

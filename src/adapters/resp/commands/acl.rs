@@ -7,38 +7,38 @@ use bytes::Bytes;
 
 use super::super::connection::Connection;
 use super::super::denials::Entry;
-use super::{Row, help, is, word};
+use super::{PortCommand, help, is, word};
 use crate::command::arguments::parse_integer;
-use crate::command::users::{Category, Rules, Selector, UsersChange, check_name, shown};
+use crate::command::users::{Category, Rules, Selector, UsersChange, check_name, printable};
 use crate::command::{Error, Reply, table};
 use crate::node;
 use crate::resp::Encoder;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::later("acl|setuser", 0, |connection, words| Box::pin(set(connection, words))),
-    Row::later("acl|deluser", 0, |connection, words| Box::pin(delete(connection, words))),
-    Row::later("acl|load", 0, |connection, words| Box::pin(load(connection, words))),
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::later("acl|setuser", 0, |connection, words| Box::pin(set(connection, words))),
+    PortCommand::later("acl|deluser", 0, |connection, words| Box::pin(delete(connection, words))),
+    PortCommand::later("acl|load", 0, |connection, words| Box::pin(load(connection, words))),
     // Each change is in the replicated state already.
-    Row::now("acl|save", 0, |connection, _| connection.ok()),
-    Row::now("acl|getuser", 0, get),
-    Row::later("acl|list", 0, |connection, _| Box::pin(list(connection))),
-    Row::now("acl|users", 0, names),
-    Row::now("acl|whoami", 0, |connection, _| {
+    PortCommand::now("acl|save", 0, |connection, _| connection.ok()),
+    PortCommand::now("acl|getuser", 0, get),
+    PortCommand::later("acl|list", 0, |connection, _| Box::pin(list(connection))),
+    PortCommand::now("acl|users", 0, names),
+    PortCommand::now("acl|whoami", 0, |connection, _| {
         let name = connection.login.name.clone();
         connection.reply().bulk(&name);
     }),
-    Row::now("acl|cat", 0, categories),
-    Row::now("acl|genpass", 0, generate),
-    Row::now("acl|dryrun", 0, dry_run),
-    Row::now("acl|log", 0, log),
-    Row::now("acl|help", 0, acl_help),
+    PortCommand::now("acl|cat", 0, categories),
+    PortCommand::now("acl|genpass", 0, generate),
+    PortCommand::now("acl|dryrun", 0, dry_run),
+    PortCommand::now("acl|log", 0, log),
+    PortCommand::now("acl|help", 0, acl_help),
 ];
 
 /// The most bits that GENPASS gives.
-const BITS_MAX: usize = 4096;
+const GENPASS_BITS_MAX: usize = 4096;
 
-fn wrong_words(connection: &mut Connection, words: &[Bytes]) {
-    let name = shown(word(words, 1));
+fn arity_error(connection: &mut Connection, words: &[Bytes]) {
+    let name = printable(word(words, 1));
     connection.error(&format!(
         "ERR unknown subcommand or wrong number of arguments for '{name}'. Try ACL HELP."
     ));
@@ -72,8 +72,8 @@ async fn change(connection: &mut Connection, words: &[Bytes], change: UsersChang
     let reply = loop {
         let replies = connection.execute_for_user(vec![change.clone().into()]).await;
         match replies.into_iter().next().unwrap_or(Err(node::Error::Stopped)) {
-            Ok(reply) if connection.must_repeat(&reply) => {
-                if let Some(text) = connection.late_refusal(words, connection.is_in_exec) {
+            Ok(reply) if connection.must_retry(&reply) => {
+                if let Some(text) = connection.recheck_acl(words, connection.is_in_exec) {
                     return connection.error(&text);
                 }
             }
@@ -84,8 +84,8 @@ async fn change(connection: &mut Connection, words: &[Bytes], change: UsersChang
     if !matches!(reply, Reply::Error(_)) {
         connection.shared.backend.spread_users().await;
     }
-    connection.answer(reply, 0, 0).await;
-    connection.follow_users();
+    connection.add_reply(reply, 0, 0).await;
+    connection.refresh_user();
 }
 
 fn get(connection: &mut Connection, words: &[Bytes]) {
@@ -125,7 +125,7 @@ async fn list(connection: &mut Connection) {
     for (name, user) in users {
         let rules = user.describe(connection.shared.port_password(&name));
         connection.reply().bulk(&[&b"user"[..], &name[..], &rules[..]].join(&b' '));
-        connection.turn.spend(4).await;
+        connection.budget.spend(4).await;
     }
 }
 
@@ -141,11 +141,11 @@ fn categories(connection: &mut Connection, words: &[Bytes]) {
         [_, _] => Category::all().map(Category::name).collect(),
         [_, _, name] => {
             let Some(category) = Category::find(name) else {
-                return connection.error(&format!("ERR Unknown category '{}'", shown(name)));
+                return connection.error(&format!("ERR Unknown category '{}'", printable(name)));
             };
             table::everything().map(|spec| spec.name).filter(|name| category.has(name)).collect()
         }
-        _ => return wrong_words(connection, words),
+        _ => return arity_error(connection, words),
     };
     let mut reply = connection.reply();
     reply.array(names.len());
@@ -159,12 +159,12 @@ fn generate(connection: &mut Connection, words: &[Bytes]) {
     let bits = match words {
         [_, _] => Some(256),
         [_, _, bits] => parse_integer(bits),
-        _ => return wrong_words(connection, words),
+        _ => return arity_error(connection, words),
     };
     let Some(bits) = bits else { return connection.error(&Error::NotInteger.to_string()) };
-    let Ok(bits @ 1..=BITS_MAX) = usize::try_from(bits) else {
+    let Ok(bits @ 1..=GENPASS_BITS_MAX) = usize::try_from(bits) else {
         return connection.error(&format!(
-            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to {BITS_MAX}"
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to {GENPASS_BITS_MAX}"
         ));
     };
     let mut password = String::new();
@@ -184,10 +184,10 @@ fn generate(connection: &mut Connection, words: &[Bytes]) {
 fn dry_run(connection: &mut Connection, words: &[Bytes]) {
     let (name, request) = (word(words, 2), words.get(3..).unwrap_or_default());
     let Some(user) = connection.login.users().get(name).cloned() else {
-        return connection.error(&format!("ERR User '{}' not found", shown(name)));
+        return connection.error(&format!("ERR User '{}' not found", printable(name)));
     };
     let Some(spec) = table::row_of(request) else {
-        return connection.error(&format!("ERR Command '{}' not found", shown(word(words, 3))));
+        return connection.error(&format!("ERR Command '{}' not found", printable(word(words, 3))));
     };
     if !spec.accepts(request.len()) {
         return connection.error(&Error::WrongArity(spec.name.to_owned()).to_string());
@@ -209,14 +209,14 @@ fn log(connection: &mut Connection, words: &[Bytes]) {
             return connection.ok();
         }
         [_, _, count] => parse_integer(count),
-        _ => return wrong_words(connection, words),
+        _ => return arity_error(connection, words),
     };
     let Some(count) = count else { return connection.error(&Error::NotInteger.to_string()) };
     let entries = connection.shared.denials.latest(usize::try_from(count).unwrap_or(0));
     let now = connection.shared.clock.now();
     let mut reply = connection.reply();
     reply.array(entries.len());
-    for Entry { id, count, refused, client, first, last } in entries {
+    for Entry { id, count, key, client, first, last } in entries {
         let number = |reply: &mut Encoder<'_>, name: &str, number: u64| {
             reply.bulk(name.as_bytes());
             reply.integer(i64::try_from(number).unwrap_or(i64::MAX));
@@ -224,10 +224,10 @@ fn log(connection: &mut Connection, words: &[Bytes]) {
         reply.map(10);
         number(&mut reply, "count", count);
         for (name, text) in [
-            ("reason", refused.reason),
-            ("context", refused.context.name()),
-            ("object", refused.object.as_str()),
-            ("username", refused.user.as_str()),
+            ("reason", key.reason),
+            ("context", key.context.name()),
+            ("object", key.object.as_str()),
+            ("username", key.user.as_str()),
         ] {
             reply.bulk(name.as_bytes());
             reply.bulk(text.as_bytes());

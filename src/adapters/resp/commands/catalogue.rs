@@ -5,21 +5,21 @@
 use bytes::Bytes;
 
 use super::super::connection::Connection;
-use super::{Row, help, is};
+use super::{PortCommand, help, is};
 use crate::command::Error;
 use crate::command::glob;
 use crate::command::table::{self, Spec};
 use crate::command::users::Category;
 use crate::resp::Encoder;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::now("command", 0, command),
-    Row::now("command|count", 0, count),
-    Row::now("command|info", 0, info),
-    Row::now("command|docs", 0, docs),
-    Row::now("command|list", 0, list),
-    Row::now("command|getkeys", 0, keys),
-    Row::now("command|help", 0, command_help),
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::now("command", 0, command),
+    PortCommand::now("command|count", 0, count),
+    PortCommand::now("command|info", 0, info),
+    PortCommand::now("command|docs", 0, docs),
+    PortCommand::now("command|list", 0, list),
+    PortCommand::now("command|getkeys", 0, keys),
+    PortCommand::now("command|help", 0, command_help),
 ];
 
 fn command(connection: &mut Connection, _: &[Bytes]) {
@@ -126,8 +126,8 @@ fn list(connection: &mut Connection, words: &[Bytes]) {
         }
         _ => return connection.error(&Error::Syntax.to_string()),
     };
-    let found = table::everything().filter(|spec| filter(spec));
-    let names: Vec<&str> = found.map(|spec| spec.name).collect();
+    let matching = table::everything().filter(|spec| filter(spec));
+    let names: Vec<&str> = matching.map(|spec| spec.name).collect();
     let mut reply = connection.reply();
     reply.array(names.len());
     for name in names {

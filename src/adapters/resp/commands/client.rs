@@ -1,33 +1,33 @@
 //! The CLIENT subcommands about the connection itself: names and replies.
 //!
-//! The others are in `client_others.rs` and `tracking.rs`. Invariant: unsupported features
+//! The others are in `client_admin.rs` and `tracking.rs`. Invariant: unsupported features
 //! (maintenance notifications) are refused, never confirmed.
 
 use bytes::Bytes;
 
-use super::super::connection::{Connection, Silence};
+use super::super::connection::{Connection, ReplyMode};
 use super::connection::{printable, set_name};
-use super::{Row, help, is, word};
+use super::{PortCommand, help, is, word};
 use crate::command::Error;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::now("client|id", 0, id),
-    Row::now("client|getname", 0, name),
-    Row::now("client|setname", 0, rename),
-    Row::now("client|setinfo", 0, set_library),
-    Row::now("client|no-evict", 0, exempt_from_eviction),
-    Row::now("client|no-touch", 0, no_touch),
-    Row::now("client|reply", 0, silence),
-    Row::now("client|help", 0, client_help),
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::now("client|id", 0, id),
+    PortCommand::now("client|getname", 0, name),
+    PortCommand::now("client|setname", 0, rename),
+    PortCommand::now("client|setinfo", 0, set_library),
+    PortCommand::now("client|no-evict", 0, exempt_from_eviction),
+    PortCommand::now("client|no-touch", 0, no_touch),
+    PortCommand::now("client|reply", 0, set_reply_mode),
+    PortCommand::now("client|help", 0, client_help),
 ];
 
 fn id(connection: &mut Connection, _: &[Bytes]) {
-    let id = i64::try_from(connection.card.id).unwrap_or(i64::MAX);
+    let id = i64::try_from(connection.handle.id).unwrap_or(i64::MAX);
     connection.reply().integer(id);
 }
 
 fn name(connection: &mut Connection, _: &[Bytes]) {
-    let name = connection.card.facts().name;
+    let name = connection.handle.info().name;
     let mut reply = connection.reply();
     if name.is_empty() { reply.nil() } else { reply.bulk(name.as_bytes()) }
 }
@@ -55,21 +55,21 @@ fn set_library(connection: &mut Connection, words: &[Bytes]) {
         return connection
             .error(&format!("ERR {shown} cannot contain spaces, newlines or special characters."));
     };
-    connection.card.change(|facts| {
-        *(if is_name { &mut facts.library_name } else { &mut facts.library_version }) = text;
+    connection.handle.update(|info| {
+        *(if is_name { &mut info.library_name } else { &mut info.library_version }) = text;
     });
     connection.ok();
 }
 
 /// Reads ON or OFF.
-fn switch(text: &[u8]) -> Option<bool> {
+fn parse_on_off(text: &[u8]) -> Option<bool> {
     if is(text, "on") { Some(true) } else { is(text, "off").then_some(false) }
 }
 
 fn exempt_from_eviction(connection: &mut Connection, words: &[Bytes]) {
-    match switch(word(words, 2)) {
+    match parse_on_off(word(words, 2)) {
         Some(is_on) => {
-            connection.card.change(|facts| facts.is_exempt_from_eviction = is_on);
+            connection.handle.update(|info| info.is_exempt_from_eviction = is_on);
             connection.ok();
         }
         None => connection.error(&Error::Syntax.to_string()),
@@ -78,22 +78,22 @@ fn exempt_from_eviction(connection: &mut Connection, words: &[Bytes]) {
 
 /// Accepted so that tools can connect. Their reads still count for eviction.
 fn no_touch(connection: &mut Connection, words: &[Bytes]) {
-    match switch(word(words, 2)) {
+    match parse_on_off(word(words, 2)) {
         Some(_) => connection.ok(),
         None => connection.error(&Error::Syntax.to_string()),
     }
 }
 
-fn silence(connection: &mut Connection, words: &[Bytes]) {
-    let how = word(words, 2);
-    if is(how, "on") {
-        connection.silence = Silence::None;
+fn set_reply_mode(connection: &mut Connection, words: &[Bytes]) {
+    let mode = word(words, 2);
+    if is(mode, "on") {
+        connection.reply_mode = ReplyMode::On;
         connection.ok();
-    } else if is(how, "off") {
-        connection.silence = Silence::All;
-    } else if is(how, "skip") {
-        if connection.silence == Silence::None {
-            connection.silence = Silence::Next;
+    } else if is(mode, "off") {
+        connection.reply_mode = ReplyMode::Off;
+    } else if is(mode, "skip") {
+        if connection.reply_mode == ReplyMode::On {
+            connection.reply_mode = ReplyMode::SkipNext;
         }
     } else {
         connection.error(&Error::Syntax.to_string());

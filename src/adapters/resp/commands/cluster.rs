@@ -14,40 +14,40 @@ use futures_util::future::BoxFuture;
 use super::super::admit::parse;
 use super::super::config::Config;
 use super::super::connection::Connection;
-use super::super::discovery::{host, host_name, serving};
+use super::super::discovery::{host, host_name, live_endpoints};
 use super::super::slots::{SLOTS, range, slot};
 use super::sentinel::long_id;
-use super::{Row, help, word};
+use super::{PortCommand, help, word};
 use crate::command::arguments::parse_integer;
 use crate::command::{Error, Operation, Reply, Request, table};
 use crate::node::RedisEndpoint;
 use crate::resp::Encoder;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::now("asking", 0, fine),
-    Row::now("readonly", 0, fine),
-    Row::now("readwrite", 0, fine),
-    Row::later("cluster|slots", 0, |connection, _| tell(connection, slots)),
-    Row::later("cluster|shards", 0, |connection, _| tell(connection, shards)),
-    Row::later("cluster|nodes", 0, |connection, _| tell(connection, nodes)),
-    Row::later("cluster|info", 0, |connection, _| tell(connection, info)),
-    Row::now("cluster|myid", 0, |connection, _| answer(connection, id)),
-    Row::now("cluster|myshardid", 0, |connection, _| answer(connection, id)),
-    Row::now("cluster|links", 0, |connection, _| {
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::now("asking", 0, reply_ok),
+    PortCommand::now("readonly", 0, reply_ok),
+    PortCommand::now("readwrite", 0, reply_ok),
+    PortCommand::later("cluster|slots", 0, |connection, _| with_endpoints(connection, slots)),
+    PortCommand::later("cluster|shards", 0, |connection, _| with_endpoints(connection, shards)),
+    PortCommand::later("cluster|nodes", 0, |connection, _| with_endpoints(connection, nodes)),
+    PortCommand::later("cluster|info", 0, |connection, _| with_endpoints(connection, info)),
+    PortCommand::now("cluster|myid", 0, |connection, _| answer(connection, id)),
+    PortCommand::now("cluster|myshardid", 0, |connection, _| answer(connection, id)),
+    PortCommand::now("cluster|links", 0, |connection, _| {
         answer(connection, |connection| connection.reply().array(0));
     }),
-    Row::later("cluster|replicas", 0, replicas),
-    Row::later("cluster|slaves", 0, replicas),
-    Row::now("cluster|keyslot", 0, key_slot),
-    Row::later("cluster|countkeysinslot", 0, keys_in_slot),
-    Row::later("cluster|getkeysinslot", 0, keys_in_slot),
-    Row::now("cluster|reset", 0, |connection, _| {
+    PortCommand::later("cluster|replicas", 0, replicas),
+    PortCommand::later("cluster|slaves", 0, replicas),
+    PortCommand::now("cluster|keyslot", 0, key_slot),
+    PortCommand::later("cluster|countkeysinslot", 0, keys_in_slot),
+    PortCommand::later("cluster|getkeysinslot", 0, keys_in_slot),
+    PortCommand::now("cluster|reset", 0, |connection, _| {
         answer(connection, |connection| {
             connection
                 .error("ERR CLUSTER RESET has no meaning here: nodes join and leave by themselves");
         });
     }),
-    Row::now("cluster|help", 0, cluster_help),
+    PortCommand::now("cluster|help", 0, cluster_help),
 ];
 
 /// The mode that the server says it is in.
@@ -65,7 +65,7 @@ fn answer(connection: &mut Connection, answer: fn(&mut Connection)) {
 }
 
 /// Answers with what `write` makes of the ports that serve.
-fn tell(
+fn with_endpoints(
     connection: &mut Connection,
     write: fn(&mut Connection, &[RedisEndpoint]),
 ) -> BoxFuture<'_, ()> {
@@ -73,20 +73,22 @@ fn tell(
         if !connection.shared.config.cluster {
             return answer(connection, |_| {});
         }
-        let endpoints = serving(&connection.shared).await;
+        let endpoints = live_endpoints(&connection.shared).await;
         write(connection, &endpoints);
     })
 }
 
-fn fine(connection: &mut Connection, _: &[Bytes]) {
+fn reply_ok(connection: &mut Connection, _: &[Bytes]) {
     answer(connection, Connection::ok);
 }
 
 /// The ports with the first and the last slot of each.
-fn spread(endpoints: &[RedisEndpoint]) -> impl Iterator<Item = (usize, usize, &RedisEndpoint)> {
+fn slot_ranges(
+    endpoints: &[RedisEndpoint],
+) -> impl Iterator<Item = (usize, usize, &RedisEndpoint)> {
     let count = endpoints.len().min(SLOTS);
-    endpoints.iter().take(count).enumerate().map(move |(place, endpoint)| {
-        let slots = range(place, count);
+    endpoints.iter().take(count).enumerate().map(move |(index, endpoint)| {
+        let slots = range(index, count);
         (slots.start, slots.end.saturating_sub(1), endpoint)
     })
 }
@@ -99,7 +101,7 @@ fn slots(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
     let shared = Arc::clone(&connection.shared);
     let mut reply = connection.reply();
     reply.array(endpoints.len());
-    for (first, last, endpoint) in spread(endpoints) {
+    for (first, last, endpoint) in slot_ranges(endpoints) {
         reply.array(3);
         integer(&mut reply, first);
         integer(&mut reply, last);
@@ -113,10 +115,10 @@ fn slots(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
 
 fn shards(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
     let shared = Arc::clone(&connection.shared);
-    let applied = i64::try_from(connection.shared.backend.facts().applied).unwrap_or(i64::MAX);
+    let applied = i64::try_from(connection.shared.backend.node_info().applied).unwrap_or(i64::MAX);
     let mut reply = connection.reply();
     reply.array(endpoints.len());
-    for (first, last, endpoint) in spread(endpoints) {
+    for (first, last, endpoint) in slot_ranges(endpoints) {
         let ip = endpoint.address.ip().to_string();
         let (host, name) = (host(&shared, endpoint), host_name(&shared, endpoint));
         reply.map(2);
@@ -134,9 +136,9 @@ fn shards(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
             reply.bulk(name.as_bytes());
             reply.integer(endpoint.address.port().into());
         }
-        let places = [("ip", &*ip), ("endpoint", &*host)].into_iter();
-        let places = places.chain(name.as_deref().map(|name| ("hostname", name)));
-        for (name, value) in places.chain([("role", "master")]) {
+        let fields = [("ip", &*ip), ("endpoint", &*host)].into_iter();
+        let fields = fields.chain(name.as_deref().map(|name| ("hostname", name)));
+        for (name, value) in fields.chain([("role", "master")]) {
             reply.bulk(name.as_bytes());
             reply.bulk(value.as_bytes());
         }
@@ -151,25 +153,25 @@ fn shards(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
 /// <id> <ip>:<port>@<cluster port>[,<host name>] <flags> - <ping sent> <pong received> <epoch> connected <first>-<last>
 /// ```
 fn nodes(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
-    let facts = connection.shared.backend.facts();
+    let node = connection.shared.backend.node_info();
     let now = connection.shared.clock.now().as_millis();
     let line = |(first, last, endpoint): (usize, usize, &RedisEndpoint)| {
         let (id, address, port) =
             (long_id(endpoint.node), endpoint.address, endpoint.cluster.port());
         let flags = if endpoint.is_own { "myself,master" } else { "master" };
-        let (ip, epoch) = (address.ip(), facts.term);
+        let (ip, epoch) = (address.ip(), node.term);
         let name = host_name(&connection.shared, endpoint).map(|name| format!(",{name}"));
-        let place = format!("{ip}:{}@{port}{}", address.port(), name.unwrap_or_default());
-        format!("{id} {place} {flags} - 0 {now} {epoch} connected {first}-{last}\n")
+        let location = format!("{ip}:{}@{port}{}", address.port(), name.unwrap_or_default());
+        format!("{id} {location} {flags} - 0 {now} {epoch} connected {first}-{last}\n")
     };
-    let text: String = spread(endpoints).map(line).collect();
+    let text: String = slot_ranges(endpoints).map(line).collect();
     connection.reply().verbatim(text.as_bytes());
 }
 
 fn info(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
-    let (count, facts) = (endpoints.len(), connection.shared.backend.facts());
+    let (count, node) = (endpoints.len(), connection.shared.backend.node_info());
     let (state, slots) = if count > 0 { ("ok", SLOTS) } else { ("fail", 0) };
-    let epoch = facts.term;
+    let epoch = node.term;
     let text = format!(
         "cluster_state:{state}\r\ncluster_slots_assigned:{slots}\r\ncluster_slots_ok:{slots}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{count}\r\ncluster_size:{count}\r\n\
@@ -180,7 +182,7 @@ fn info(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
 }
 
 fn id(connection: &mut Connection) {
-    let id = long_id(connection.shared.backend.facts().node_id);
+    let id = long_id(connection.shared.backend.node_info().node_id);
     connection.reply().bulk(id.as_bytes());
 }
 
@@ -190,12 +192,12 @@ fn replicas<'a>(connection: &'a mut Connection, words: &'a [Bytes]) -> BoxFuture
         if !connection.shared.config.cluster {
             return answer(connection, |_| {});
         }
-        let asked = word(words, 2);
-        let endpoints = serving(&connection.shared).await;
-        if endpoints.iter().any(|endpoint| long_id(endpoint.node).as_bytes() == asked) {
+        let requested = word(words, 2);
+        let endpoints = live_endpoints(&connection.shared).await;
+        if endpoints.iter().any(|endpoint| long_id(endpoint.node).as_bytes() == requested) {
             connection.reply().array(0);
         } else {
-            connection.error(&format!("ERR Unknown node {}", String::from_utf8_lossy(asked)));
+            connection.error(&format!("ERR Unknown node {}", String::from_utf8_lossy(requested)));
         }
     })
 }
@@ -217,19 +219,19 @@ fn keys_in_slot<'a>(connection: &'a mut Connection, words: &'a [Bytes]) -> BoxFu
         if !connection.shared.config.cluster {
             return answer(connection, |_| {});
         }
-        let Some(asked) = parse_integer(word(words, 2)) else {
+        let Some(requested) = parse_integer(word(words, 2)) else {
             return connection.error(&Error::NotInteger.to_string());
         };
-        let asked = u16::try_from(asked).ok().filter(|slot| usize::from(*slot) < SLOTS);
-        let most = words.get(3).map(|count| parse_integer(count).map(usize::try_from));
-        let (slot, most) = match (asked, most) {
+        let requested = u16::try_from(requested).ok().filter(|slot| usize::from(*slot) < SLOTS);
+        let limit = words.get(3).map(|count| parse_integer(count).map(usize::try_from));
+        let (slot, limit) = match (requested, limit) {
             (Some(slot), None) => (slot, usize::MAX),
-            (Some(slot), Some(Some(Ok(most)))) => (slot, most),
+            (Some(slot), Some(Some(Ok(limit)))) => (slot, limit),
             (None, None) => return connection.error("ERR Invalid slot"),
             (_, Some(None)) => return connection.error(&Error::NotInteger.to_string()),
             (_, Some(Some(_))) => return connection.error("ERR Invalid slot or number of keys"),
         };
-        match find_keys(connection, slot, most).await {
+        match find_keys(connection, slot, limit).await {
             Err(text) => connection.error(&text),
             Ok(keys) if words.len() == 3 => integer(&mut connection.reply(), keys.len()),
             Ok(keys) => {
@@ -244,11 +246,11 @@ fn keys_in_slot<'a>(connection: &'a mut Connection, words: &'a [Bytes]) -> BoxFu
 async fn find_keys(
     connection: &Connection,
     wanted: u16,
-    most: usize,
+    limit: usize,
 ) -> Result<BTreeSet<Bytes>, String> {
-    let mut found = BTreeSet::new();
+    let mut matching = BTreeSet::new();
     let mut cursor = Bytes::from_static(b"0");
-    while found.len() < most {
+    while matching.len() < limit {
         let words =
             [Bytes::from_static(b"SCAN"), cursor, "COUNT".into(), Bytes::from_static(b"1000")];
         let spec = table::resolve(&words).map_err(|error| error.to_string())?;
@@ -263,9 +265,9 @@ async fn find_keys(
         for key in keys {
             if let Reply::Bulk(key) = key
                 && slot(key) == wanted
-                && found.len() < most
+                && matching.len() < limit
             {
-                found.insert(key.clone());
+                matching.insert(key.clone());
             }
         }
         if next == "0" {
@@ -273,7 +275,7 @@ async fn find_keys(
         }
         cursor = next.clone();
     }
-    Ok(found)
+    Ok(matching)
 }
 
 fn cluster_help(connection: &mut Connection, _: &[Bytes]) {
@@ -321,12 +323,12 @@ mod tests {
             };
             let endpoints: Vec<_> = (0..count).map(endpoint).collect();
             let mut next = 0;
-            for (first, last, _) in spread(&endpoints) {
+            for (first, last, _) in slot_ranges(&endpoints) {
                 assert!(first == next && last >= first);
                 next = last + 1;
             }
             assert_eq!(next, SLOTS);
         }
-        assert_eq!(spread(&[]).count(), 0);
+        assert_eq!(slot_ranges(&[]).count(), 0);
     }
 }

@@ -5,25 +5,25 @@
 
 use bytes::Bytes;
 
-use super::super::binding::choice;
+use super::super::binding::parse_bind;
 use super::super::connection::Connection;
 use super::super::server::REDIS_VERSION;
-use super::super::transaction::selected;
+use super::super::transaction::parse_database;
 use super::cluster::mode;
-use super::{ALWAYS, Row, SUBSCRIBER, UNQUEUED, is, word};
+use super::{PRE_AUTH, PortCommand, SUBSCRIBER, UNQUEUED, is, word};
 use crate::command::Error;
 use crate::command::arguments::parse_integer;
 use crate::resp::Version;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::now("ping", SUBSCRIBER, ping),
-    Row::now("echo", 0, echo),
-    Row::later("hello", ALWAYS, |connection, words| Box::pin(hello(connection, words))),
-    Row::later("auth", ALWAYS, |connection, words| Box::pin(auth(connection, words))),
-    Row::now("select", 0, select),
-    Row::now("quorate.bind", 0, bind),
-    Row::now("quit", ALWAYS | SUBSCRIBER | UNQUEUED, quit),
-    Row::now("reset", ALWAYS | SUBSCRIBER | UNQUEUED, reset),
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::now("ping", SUBSCRIBER, ping),
+    PortCommand::now("echo", 0, echo),
+    PortCommand::later("hello", PRE_AUTH, |connection, words| Box::pin(hello(connection, words))),
+    PortCommand::later("auth", PRE_AUTH, |connection, words| Box::pin(auth(connection, words))),
+    PortCommand::now("select", 0, select),
+    PortCommand::now("quorate.bind", 0, bind),
+    PortCommand::now("quit", PRE_AUTH | SUBSCRIBER | UNQUEUED, quit),
+    PortCommand::now("reset", PRE_AUTH | SUBSCRIBER | UNQUEUED, reset),
 ];
 
 fn ping(connection: &mut Connection, words: &[Bytes]) {
@@ -53,7 +53,7 @@ fn echo(connection: &mut Connection, words: &[Bytes]) {
 /// Source: <https://redis.io/commands/hello>, Redis 7.2.
 async fn hello(connection: &mut Connection, words: &[Bytes]) {
     match apply_hello(connection, words).await {
-        Ok(()) => greet(connection),
+        Ok(()) => write_hello_reply(connection),
         Err(text) => connection.error(&text),
     }
 }
@@ -96,8 +96,8 @@ async fn apply_hello(connection: &mut Connection, words: &[Bytes]) -> Result<(),
     Ok(())
 }
 
-fn greet(connection: &mut Connection) {
-    let id = i64::try_from(connection.card.id).unwrap_or(i64::MAX);
+fn write_hello_reply(connection: &mut Connection) {
+    let id = i64::try_from(connection.handle.id).unwrap_or(i64::MAX);
     let mode = mode(&connection.shared.config);
     let mut reply = connection.reply();
     reply.map(7);
@@ -134,22 +134,22 @@ pub(super) fn set_name(connection: &Connection, name: &[u8]) -> Result<(), Strin
     let name = printable(name).ok_or_else(|| {
         "ERR Client names cannot contain spaces, newlines or special characters.".to_owned()
     })?;
-    connection.card.change(|facts| facts.name = name);
+    connection.handle.update(|info| info.name = name);
     Ok(())
 }
 
 /// The text, if it is of visible ASCII characters only and of a length to show.
 pub(super) fn printable(text: &[u8]) -> Option<String> {
-    const SHOWN_MAX: usize = 1024;
-    let is_fine = text.len() <= SHOWN_MAX && text.iter().all(u8::is_ascii_graphic);
-    is_fine.then(|| String::from_utf8_lossy(text).into_owned())
+    const LEN_MAX: usize = 1024;
+    let is_valid = text.len() <= LEN_MAX && text.iter().all(u8::is_ascii_graphic);
+    is_valid.then(|| String::from_utf8_lossy(text).into_owned())
 }
 
 fn select(connection: &mut Connection, words: &[Bytes]) {
     if parse_integer(word(words, 1)).is_none() {
         return connection.error(&Error::NotInteger.to_string());
     }
-    match selected(words) {
+    match parse_database(words) {
         Some(database) => {
             connection.database = database;
             connection.ok();
@@ -164,9 +164,9 @@ fn select(connection: &mut Connection, words: &[Bytes]) {
 /// What the connection writes from now on goes when it ends, or with NODE when the node ends; OFF leaves it to the
 /// configuration. What is written already stays as it is.
 fn bind(connection: &mut Connection, words: &[Bytes]) {
-    match choice(words) {
-        Ok(chosen) => {
-            connection.binder.chosen = chosen;
+    match parse_bind(words) {
+        Ok(bind_to) => {
+            connection.binder.bind_to = bind_to;
             connection.ok();
         }
         Err(error) => connection.error(&error.to_string()),

@@ -10,15 +10,15 @@ use bytes::Bytes;
 
 use super::super::connection::Connection;
 use super::super::server::REDIS_VERSION;
-use super::super::slots::Share;
-use super::super::stats::Flow;
+use super::super::slots::SlotShare;
+use super::super::stats::RateCounter;
 use super::cluster::mode;
-use super::{Row, is};
+use super::{PortCommand, is};
 use crate::keyspace::Size;
 use crate::node::system::{self, Memory};
 use crate::pubsub::QueueReport;
 
-pub(super) const ROWS: &[Row] = &[Row::now("info", 0, info)];
+pub(super) const ROWS: &[PortCommand] = &[PortCommand::now("info", 0, info)];
 
 /// A section: its name, and what writes its fields.
 type Section = (&'static str, fn(&Connection, &mut Fields));
@@ -51,13 +51,13 @@ impl Fields {
     fn add_size(&mut self, name: &str, size: Option<u64>) {
         if let Some(size) = size {
             self.add(name, size);
-            self.add(&format!("{name}_human"), human(size));
+            self.add(&format!("{name}_human"), human_size(size));
         }
     }
 }
 
 /// Writes a number of bytes as Redis does: `894.91K`.
-fn human(size: u64) -> String {
+fn human_size(size: u64) -> String {
     let Some(power) = size.checked_ilog2().map(|bits| bits / 10).filter(|power| *power > 0) else {
         return format!("{size}B");
     };
@@ -71,14 +71,15 @@ fn human(size: u64) -> String {
 /// INFO [section …]
 /// ```
 fn info(connection: &mut Connection, words: &[Bytes]) {
-    let asked = words.get(1..).unwrap_or_default();
-    let is_asked = |name: &str| {
-        let has = |names: &[&str]| asked.iter().any(|word| names.iter().any(|it| is(word, it)));
+    let requested = words.get(1..).unwrap_or_default();
+    let is_requested = |name: &str| {
+        let has = |names: &[&str]| requested.iter().any(|word| names.iter().any(|it| is(word, it)));
         let is_default = name != "Commandstats";
-        has(&[name, "all", "everything"]) || (is_default && (asked.is_empty() || has(&["default"])))
+        has(&[name, "all", "everything"])
+            || (is_default && (requested.is_empty() || has(&["default"])))
     };
     let mut fields = Fields(String::with_capacity(4_096));
-    for (name, write) in SECTIONS.iter().filter(|(name, _)| is_asked(name)) {
+    for (name, write) in SECTIONS.iter().filter(|(name, _)| is_requested(name)) {
         if !fields.0.is_empty() {
             fields.0.push_str("\r\n");
         }
@@ -102,7 +103,7 @@ fn server(connection: &Connection, fields: &mut Fields) {
     fields.add("arch_bits", usize::BITS);
     fields.add("process_id", std::process::id());
     // 40 hexadecimal digits, as Redis has it: the node's id is new with every start.
-    fields.add("run_id", format_args!("{:0>40}", shared.backend.facts().node_id));
+    fields.add("run_id", format_args!("{:0>40}", shared.backend.node_info().node_id));
     fields.add("tcp_port", shared.address.port());
     fields.add("server_time_usec", millis.saturating_mul(1_000));
     fields.add("uptime_in_seconds", uptime);
@@ -116,12 +117,12 @@ fn server(connection: &Connection, fields: &mut Fields) {
 fn clients(connection: &Connection, fields: &mut Fields) {
     let shared = &connection.shared;
     let all = shared.registry.all();
-    let blocked = all.iter().filter(|card| card.is_blocked()).count();
+    let blocked = all.iter().filter(|client| client.is_blocked()).count();
     fields.add("connected_clients", all.len());
     fields.add("cluster_connections", 0);
     fields.add("maxclients", shared.config.clients_max);
     fields.add("blocked_clients", blocked);
-    fields.add("pubsub_clients", all.iter().filter(|card| card.facts().is_subscribed()).count());
+    fields.add("pubsub_clients", all.iter().filter(|client| client.info().is_subscribed()).count());
     fields.add("tracking_clients", shared.backend.trackers().counts()[0]);
 }
 
@@ -139,7 +140,7 @@ fn memory(connection: &Connection, fields: &mut Fields) {
 }
 
 fn persistence(connection: &Connection, fields: &mut Fields) {
-    let is_loading = connection.shared.backend.facts().is_loading;
+    let is_loading = connection.shared.backend.node_info().is_loading;
     fields.add("loading", u8::from(is_loading));
     if is_loading {
         fields.add("loading_eta_seconds", 1);
@@ -156,7 +157,7 @@ fn persistence(connection: &Connection, fields: &mut Fields) {
 
 fn stats(connection: &Connection, fields: &mut Fields) {
     let stats = &connection.shared.stats;
-    let kibibytes = |flow: &Flow| hundredths(flow.per_second.get(), 1_024);
+    let kibibytes = |flow: &RateCounter| format_ratio(flow.per_second.get(), 1_024);
     fields.add("total_connections_received", stats.connections.get());
     fields.add("total_commands_processed", stats.commands.total.get());
     fields.add("instantaneous_ops_per_sec", stats.commands.per_second.get());
@@ -168,7 +169,7 @@ fn stats(connection: &Connection, fields: &mut Fields) {
     fields.add("total_writes_processed", stats.writes.get());
     fields.add("total_error_replies", stats.errors.get());
     fields.add("rejected_connections", stats.rejected.get());
-    let tally = stats.since_reset(connection.shared.backend.tally());
+    let tally = stats.since_reset(connection.shared.backend.key_stats());
     fields.add("keyspace_hits", tally.hits);
     fields.add("keyspace_misses", tally.misses);
     fields.add("expired_keys", tally.expired);
@@ -186,7 +187,7 @@ fn stats(connection: &Connection, fields: &mut Fields) {
 }
 
 /// A quotient with two decimals.
-fn hundredths(dividend: u64, divisor: u64) -> String {
+fn format_ratio(dividend: u64, divisor: u64) -> String {
     let hundredths = u128::from(dividend) * 100 / u128::from(divisor.max(1));
     format!("{}.{:02}", hundredths / 100, hundredths % 100)
 }
@@ -194,11 +195,11 @@ fn hundredths(dividend: u64, divisor: u64) -> String {
 fn commands(connection: &Connection, fields: &mut Fields) {
     for (name, it) in connection.shared.stats.used_commands() {
         let (calls, micros) = (it.calls.get(), it.nanos.get() / 1_000);
-        let (each, rejected, failed) =
-            (hundredths(micros, calls), it.rejected.get(), it.failed.get());
+        let (per_call, rejected, failed) =
+            (format_ratio(micros, calls), it.rejected.get(), it.failed.get());
         fields.add(
             &format!("cmdstat_{name}"),
-            format_args!("calls={calls},usec={micros},usec_per_call={each},rejected_calls={rejected},failed_calls={failed}"),
+            format_args!("calls={calls},usec={micros},usec_per_call={per_call},rejected_calls={rejected},failed_calls={failed}"),
         );
     }
 }
@@ -225,13 +226,13 @@ fn pubsub(connection: &Connection, fields: &mut Fields) {
 
 /// Every node takes writes, so every node says that it is a master.
 fn replication(connection: &Connection, fields: &mut Fields) {
-    let facts = connection.shared.backend.facts();
+    let node = connection.shared.backend.node_info();
     fields.add("role", "master");
     fields.add("connected_slaves", 0);
     fields.add("master_failover_state", "no-failover");
-    fields.add("master_replid", format_args!("{:0>40}", facts.node_id));
+    fields.add("master_replid", format_args!("{:0>40}", node.node_id));
     fields.add("master_replid2", "0".repeat(40));
-    fields.add("master_repl_offset", facts.applied);
+    fields.add("master_repl_offset", node.applied);
     fields.add("second_repl_offset", -1);
     fields.add("repl_backlog_active", 0);
 }
@@ -246,7 +247,7 @@ fn cpu(_: &Connection, fields: &mut Fields) {
 /// The databases that have keys, as this node knows them. With `resp.cluster`, each node tells an equal part: to count by slots would
 /// take too long here.
 fn keyspace(connection: &Connection, fields: &mut Fields) {
-    let (sizes, share) = (connection.shared.backend.sizes(), Share::last(&connection.shared));
+    let (sizes, share) = (connection.shared.backend.sizes(), SlotShare::last(&connection.shared));
     let part = |Size { keys, expiring }| (share.part(keys as u64), share.part(expiring as u64));
     let parts = sizes.into_iter().map(part).enumerate();
     for (number, (keys, expiring)) in parts.filter(|(_, (keys, _))| *keys > 0) {
@@ -260,16 +261,16 @@ fn cluster(connection: &Connection, fields: &mut Fields) {
 
 /// What Redis does not have: the cluster behind the port.
 fn quorate(connection: &Connection, fields: &mut Fields) {
-    let facts = connection.shared.backend.facts();
-    fields.add("quorate_node_id", facts.node_id);
-    fields.add("quorate_node_name", facts.node_name);
-    fields.add("quorate_state", facts.state);
-    fields.add("quorate_cluster", facts.cluster);
-    fields.add("quorate_role", facts.role);
-    fields.add("quorate_term", facts.term);
-    fields.add("quorate_applied", facts.applied);
-    fields.add("quorate_voters", facts.voters);
-    fields.add("quorate_members", facts.members);
+    let node = connection.shared.backend.node_info();
+    fields.add("quorate_node_id", node.node_id);
+    fields.add("quorate_node_name", node.node_name);
+    fields.add("quorate_state", node.state);
+    fields.add("quorate_cluster", node.cluster);
+    fields.add("quorate_role", node.role);
+    fields.add("quorate_term", node.term);
+    fields.add("quorate_applied", node.applied);
+    fields.add("quorate_voters", node.voters);
+    fields.add("quorate_members", node.members);
 }
 
 #[cfg(test)]
@@ -277,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_written_for_people_as_redis_writes_them() {
+    fn human_sizes_match_redis() {
         for (size, text) in [
             (0, "0B"),
             (1_023, "1023B"),
@@ -287,7 +288,7 @@ mod tests {
             (25_275_936_768, "23.54G"),
             (u64::MAX, "16.00E"),
         ] {
-            assert_eq!(human(size), text);
+            assert_eq!(human_size(size), text);
         }
     }
 }

@@ -7,7 +7,7 @@
 mod acl;
 mod catalogue;
 mod client;
-mod client_others;
+mod client_admin;
 mod cluster;
 mod connection;
 mod info;
@@ -25,76 +25,76 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-pub(super) use self::saving::Wanted;
-pub(super) use self::settings::Moot;
+pub(super) use self::saving::SyncOptions;
+pub(super) use self::settings::InertSettings;
 use super::connection::Connection;
 use crate::pubsub::Kind;
 
 /// May run before authentication.
-pub(super) const ALWAYS: u8 = 1;
+pub(super) const PRE_AUTH: u8 = 1;
 /// May run on a subscribed RESP2 connection.
 pub(super) const SUBSCRIBER: u8 = 2;
 /// Runs at once inside MULTI.
 pub(super) const UNQUEUED: u8 = 4;
 
 /// May have any number of words: it lets others run while it goes through them.
-pub(super) const MANY: u8 = 8;
+pub(super) const MANY_ARGS: u8 = 8;
 
 /// One command or subcommand.
-pub(super) struct Row {
+pub(super) struct PortCommand {
     /// The name in lower case; `client|id` for a subcommand.
     pub(super) name: &'static str,
-    rights: u8,
-    pub(super) run: Run,
+    flags: u8,
+    pub(super) run: Handler,
 }
 
 /// What a command does when it runs.
 #[derive(Clone, Copy)]
-pub(super) enum Run {
+pub(super) enum Handler {
     /// Answers at once.
-    Now(fn(&mut Connection, &[Bytes])),
+    Immediate(fn(&mut Connection, &[Bytes])),
     /// Has to ask the node.
-    Later(for<'a> fn(&'a mut Connection, &'a [Bytes]) -> BoxFuture<'a, ()>),
+    Async(for<'a> fn(&'a mut Connection, &'a [Bytes]) -> BoxFuture<'a, ()>),
     /// Publishes by that kind.
     Publish(Kind),
     /// Sends a request to a responder, and blocks until its reply.
     Request,
 }
 
-impl Row {
-    const fn now(name: &'static str, rights: u8, run: fn(&mut Connection, &[Bytes])) -> Self {
-        Self { name, rights, run: Run::Now(run) }
+impl PortCommand {
+    const fn now(name: &'static str, flags: u8, run: fn(&mut Connection, &[Bytes])) -> Self {
+        Self { name, flags, run: Handler::Immediate(run) }
     }
 
     const fn later(
         name: &'static str,
-        rights: u8,
+        flags: u8,
         run: for<'a> fn(&'a mut Connection, &'a [Bytes]) -> BoxFuture<'a, ()>,
     ) -> Self {
-        Self { name, rights, run: Run::Later(run) }
+        Self { name, flags, run: Handler::Async(run) }
     }
 
     /// Tells whether it has one of those rights.
-    pub(super) const fn has(&self, right: u8) -> bool {
-        self.rights & right != 0
+    pub(super) const fn has(&self, flag: u8) -> bool {
+        self.flags & flag != 0
     }
 
     /// Runs it and writes its reply. What is published is awaited here: only EXEC gets here with it.
     pub(super) async fn run(&self, connection: &mut Connection, words: &[Bytes]) {
         match self.run {
-            Run::Now(run) => run(connection, words),
-            Run::Later(run) => run(connection, words).await,
-            Run::Publish(kind) => pubsub::publish(connection, kind, words).await,
-            Run::Request => connection.error("ERR a request cannot wait inside a transaction"),
+            Handler::Immediate(run) => run(connection, words),
+            Handler::Async(run) => run(connection, words).await,
+            Handler::Publish(kind) => pubsub::publish(connection, kind, words).await,
+            Handler::Request => connection.error("ERR a request cannot wait inside a transaction"),
         }
     }
 }
 
-const GROUPS: &[&[Row]] = &[
+const GROUPS: &[&[PortCommand]] = &[
     acl::ROWS,
     connection::ROWS,
     client::ROWS,
-    client_others::ROWS,
+    client_admin::ROWS,
     server::ROWS,
     saving::ROWS,
     info::ROWS,
@@ -108,13 +108,13 @@ const GROUPS: &[&[Row]] = &[
     transaction::ROWS,
 ];
 
-fn rows() -> &'static hashbrown::HashMap<&'static str, &'static Row> {
-    static ROWS: OnceLock<hashbrown::HashMap<&'static str, &'static Row>> = OnceLock::new();
+fn rows() -> &'static hashbrown::HashMap<&'static str, &'static PortCommand> {
+    static ROWS: OnceLock<hashbrown::HashMap<&'static str, &'static PortCommand>> = OnceLock::new();
     ROWS.get_or_init(|| GROUPS.iter().copied().flatten().map(|row| (row.name, row)).collect())
 }
 
 /// Finds a command or subcommand by its name in the table of commands.
-pub(super) fn find(name: &str) -> Option<&'static Row> {
+pub(super) fn find(name: &str) -> Option<&'static PortCommand> {
     rows().get(name).copied()
 }
 
@@ -143,7 +143,7 @@ mod tests {
     use crate::command::table;
 
     #[test]
-    fn the_table_of_commands_and_this_one_agree() {
+    fn handlers_match_the_command_table() {
         for spec in table::all() {
             let subcommands: Vec<_> = table::subcommands(spec.name).collect();
             let is_container = !subcommands.is_empty() && spec.name != "command";

@@ -7,51 +7,53 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use super::super::connection::Connection;
-use super::super::slots::Share;
-use super::{MANY, Row, Run, SUBSCRIBER, help, word};
+use super::super::slots::SlotShare;
+use super::{Handler, MANY_ARGS, PortCommand, SUBSCRIBER, help, word};
 use crate::pubsub::Kind;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::later("subscribe", SUBSCRIBER | MANY, |connection, words| {
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::later("subscribe", SUBSCRIBER | MANY_ARGS, |connection, words| {
         Box::pin(subscribe(connection, Kind::Channel, words))
     }),
-    Row::later("psubscribe", SUBSCRIBER | MANY, |connection, words| {
+    PortCommand::later("psubscribe", SUBSCRIBER | MANY_ARGS, |connection, words| {
         Box::pin(subscribe(connection, Kind::Pattern, words))
     }),
-    Row::later("ssubscribe", SUBSCRIBER | MANY, |connection, words| {
+    PortCommand::later("ssubscribe", SUBSCRIBER | MANY_ARGS, |connection, words| {
         Box::pin(ssubscribe(connection, words))
     }),
-    Row::later("unsubscribe", SUBSCRIBER | MANY, |connection, words| {
+    PortCommand::later("unsubscribe", SUBSCRIBER | MANY_ARGS, |connection, words| {
         Box::pin(unsubscribe(connection, Kind::Channel, words))
     }),
-    Row::later("punsubscribe", SUBSCRIBER | MANY, |connection, words| {
+    PortCommand::later("punsubscribe", SUBSCRIBER | MANY_ARGS, |connection, words| {
         Box::pin(unsubscribe(connection, Kind::Pattern, words))
     }),
-    Row::later("sunsubscribe", SUBSCRIBER | MANY, |connection, words| {
+    PortCommand::later("sunsubscribe", SUBSCRIBER | MANY_ARGS, |connection, words| {
         Box::pin(unsubscribe(connection, Kind::Sharded, words))
     }),
-    Row { name: "publish", rights: 0, run: Run::Publish(Kind::Channel) },
-    Row { name: "spublish", rights: 0, run: Run::Publish(Kind::Sharded) },
-    Row { name: "quorate.request", rights: 0, run: Run::Request },
-    Row::later("pubsub|channels", 0, |connection, words| {
+    PortCommand { name: "publish", flags: 0, run: Handler::Publish(Kind::Channel) },
+    PortCommand { name: "spublish", flags: 0, run: Handler::Publish(Kind::Sharded) },
+    PortCommand { name: "quorate.request", flags: 0, run: Handler::Request },
+    PortCommand::later("pubsub|channels", 0, |connection, words| {
         channels(connection, Kind::Channel, words)
     }),
-    Row::later("pubsub|shardchannels", 0, |connection, words| {
+    PortCommand::later("pubsub|shardchannels", 0, |connection, words| {
         channels(connection, Kind::Sharded, words)
     }),
-    Row::later("pubsub|numsub", MANY, |connection, words| counts(connection, Kind::Channel, words)),
-    Row::later("pubsub|shardnumsub", MANY, |connection, words| {
+    PortCommand::later("pubsub|numsub", MANY_ARGS, |connection, words| {
+        counts(connection, Kind::Channel, words)
+    }),
+    PortCommand::later("pubsub|shardnumsub", MANY_ARGS, |connection, words| {
         counts(connection, Kind::Sharded, words)
     }),
-    Row::later("pubsub|numpat", 0, |connection, _| Box::pin(patterns(connection))),
-    Row::now("pubsub|help", 0, pubsub_help),
+    PortCommand::later("pubsub|numpat", 0, |connection, _| Box::pin(patterns(connection))),
+    PortCommand::now("pubsub|help", 0, pubsub_help),
 ];
 
 /// For how many channels the other nodes are asked at once.
-const COUNTED: usize = 4_096;
+const NUMSUB_BATCH_LEN: usize = 4_096;
 
 /// The words of the confirmations.
-const fn names(kind: Kind) -> (&'static str, &'static str) {
+const fn command_names(kind: Kind) -> (&'static str, &'static str) {
     match kind {
         Kind::Channel => ("subscribe", "unsubscribe"),
         Kind::Pattern => ("psubscribe", "punsubscribe"),
@@ -60,11 +62,11 @@ const fn names(kind: Kind) -> (&'static str, &'static str) {
 }
 
 /// Writes one confirmation.
-fn confirm(connection: &mut Connection, what: &str, kind: Kind, name: Option<&[u8]>) {
-    let count = connection.listening.shown(kind);
+fn confirm(connection: &mut Connection, command: &str, kind: Kind, name: Option<&[u8]>) {
+    let count = connection.pubsub.reported_count(kind);
     let mut reply = connection.reply();
     reply.push(3);
-    reply.bulk(what.as_bytes());
+    reply.bulk(command.as_bytes());
     match name {
         Some(name) => reply.bulk(name),
         None => reply.nil(),
@@ -73,26 +75,26 @@ fn confirm(connection: &mut Connection, what: &str, kind: Kind, name: Option<&[u
 }
 
 async fn subscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
-    let named = words.get(1..).unwrap_or_default();
+    let args = words.get(1..).unwrap_or_default();
     let shared = &connection.shared;
-    let policy = connection.listening.choices.policy;
-    let subscriber = connection.listening.open(&*shared.backend, shared.config.queue_limits());
+    let policy = connection.pubsub.options.policy;
+    let subscriber = connection.pubsub.open(&*shared.backend, shared.config.queue_limits());
     // All of them first, so that what has to be told to other nodes takes one round trip.
-    let mut begun = Vec::with_capacity(named.len());
-    for name in named {
-        begun.push(subscriber.subscribe_with(kind, name, policy));
-        connection.turn.spend(1).await;
+    let mut pending = Vec::with_capacity(args.len());
+    for name in args {
+        pending.push(subscriber.subscribe_with(kind, name, policy));
+        connection.budget.spend(1).await;
     }
-    for (name, begun) in named.iter().zip(begun) {
-        match begun {
+    for (name, pending) in args.iter().zip(pending) {
+        match pending {
             Ok(subscription) => {
                 let is_new = subscription.in_effect().await;
-                *connection.listening.count(kind) += usize::from(is_new);
-                confirm(connection, names(kind).0, kind, Some(name));
+                *connection.pubsub.count_mut(kind) += usize::from(is_new);
+                confirm(connection, command_names(kind).0, kind, Some(name));
             }
             Err(error) => connection.error(&format!("ERR {error}")),
         }
-        connection.turn.spend(1).await;
+        connection.budget.spend(1).await;
     }
 }
 
@@ -105,33 +107,33 @@ async fn ssubscribe(connection: &mut Connection, words: &[Bytes]) {
 }
 
 async fn unsubscribe(connection: &mut Connection, kind: Kind, words: &[Bytes]) {
-    let what = names(kind).1;
-    let subscriber = connection.listening.subscriber.as_ref();
-    let named = words.get(1..).unwrap_or_default();
-    let all = match (named, subscriber) {
+    let command = command_names(kind).1;
+    let subscriber = connection.pubsub.subscriber.as_ref();
+    let args = words.get(1..).unwrap_or_default();
+    let all = match (args, subscriber) {
         ([], Some(subscriber)) => subscriber.subscriptions(kind),
-        (named, _) => named.to_vec(),
+        (args, _) => args.to_vec(),
     };
     if all.is_empty() {
-        return confirm(connection, what, kind, None);
+        return confirm(connection, command, kind, None);
     }
     for name in all {
-        if let Some(subscriber) = &connection.listening.subscriber
+        if let Some(subscriber) = &connection.pubsub.subscriber
             && subscriber.unsubscribe(kind, &name)
         {
-            let count = connection.listening.count(kind);
+            let count = connection.pubsub.count_mut(kind);
             *count = count.saturating_sub(1);
             push_before_confirmation(connection).await;
         }
-        confirm(connection, what, kind, Some(&name));
-        connection.turn.spend(1).await;
+        confirm(connection, command, kind, Some(&name));
+        connection.budget.spend(1).await;
     }
 }
 
 /// Writes what came before an unsubscription. An overflow is noticed when the next message is asked for.
 async fn push_before_confirmation(connection: &mut Connection) {
-    let end = connection.push_all().await;
-    if let Err(error) = end {
+    let result = connection.push_all().await;
+    if let Err(error) = result {
         tracing::debug!(%error, "resp: subscriber over while unsubscribing");
     }
 }
@@ -160,51 +162,53 @@ fn channels<'a>(
                 "ERR unknown subcommand or wrong number of arguments for '{sub}'. Try PUBSUB HELP."
             ));
         }
-        let mut found = connection.shared.backend.channels(kind, words.get(2).cloned()).await;
+        let mut channel_names =
+            connection.shared.backend.channels(kind, words.get(2).cloned()).await;
         if kind == Kind::Sharded {
-            let share = Share::now(&connection.shared).await;
-            found.retain(|name| share.has(name));
+            let share = SlotShare::current(&connection.shared).await;
+            channel_names.retain(|name| share.contains(name));
         }
-        let size = found.iter().map(Bytes::len).fold(0, usize::saturating_add) as u64;
+        let size = channel_names.iter().map(Bytes::len).fold(0, usize::saturating_add) as u64;
         let limit = connection.shared.config.output_max;
         if size > limit.as_u64() {
-            let count = found.len();
+            let count = channel_names.len();
             return connection.error(&format!(
                 "ERR names of {count} channels take {size} bytes, which exceeds resp.output_max of {limit}"
             ));
         }
-        connection.reply().array(found.len());
-        for name in found {
+        connection.reply().array(channel_names.len());
+        for name in channel_names {
             connection.reply().bulk(&name);
-            connection.turn.spend(1).await;
+            connection.budget.spend(1).await;
         }
     })
 }
 
 fn counts<'a>(connection: &'a mut Connection, kind: Kind, words: &'a [Bytes]) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        let asked = words.get(2..).unwrap_or_default();
-        let mut counts = Vec::with_capacity(asked.len());
-        for some in asked.chunks(COUNTED) {
+        let args = words.get(2..).unwrap_or_default();
+        let mut counts = Vec::with_capacity(args.len());
+        for chunk in args.chunks(NUMSUB_BATCH_LEN) {
             let backend = &connection.shared.backend;
-            counts.extend(backend.subscriber_counts(kind, some.to_vec()).await);
+            counts.extend(backend.subscriber_counts(kind, chunk.to_vec()).await);
         }
         // Clients of a Redis Cluster add up what all nodes reply.
-        let share = Share::now(&connection.shared).await;
-        connection.reply().array(asked.len().saturating_mul(2));
-        for (at, name) in asked.iter().enumerate() {
-            let count = counts.get(at).copied().filter(|_| share.has(name)).unwrap_or_default();
+        let share = SlotShare::current(&connection.shared).await;
+        connection.reply().array(args.len().saturating_mul(2));
+        for (at, name) in args.iter().enumerate() {
+            let count =
+                counts.get(at).copied().filter(|_| share.contains(name)).unwrap_or_default();
             let mut reply = connection.reply();
             reply.bulk(name);
             reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
-            connection.turn.spend(1).await;
+            connection.budget.spend(1).await;
         }
     })
 }
 
 async fn patterns(connection: &mut Connection) {
     let count = connection.shared.backend.pattern_count().await;
-    let count = Share::now(&connection.shared).await.part(count);
+    let count = SlotShare::current(&connection.shared).await.part(count);
     connection.reply().integer(i64::try_from(count).unwrap_or(i64::MAX));
 }
 

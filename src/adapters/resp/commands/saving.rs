@@ -12,26 +12,28 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::super::connection::Connection;
-use super::super::drive::{Driver, End};
+use super::super::driver::{CloseReason, Driver};
 use super::super::server::Shared;
-use super::{Row, UNQUEUED, is};
+use super::{PortCommand, UNQUEUED, is};
 use crate::command::Error;
-use crate::command::function::quoting;
+use crate::command::function::error_quoting;
 use crate::command::script::ScriptName;
 use crate::node::{self, dumps::Permit};
 use crate::rdb::FileWriter;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::later("save", UNQUEUED, |connection, _| Box::pin(save(connection))),
-    Row::later("bgsave", 0, |connection, words| Box::pin(save_in_background(connection, words))),
-    Row::now("lastsave", 0, |connection, _| {
-        let seconds = connection.shared.backend.dumps().report().saved_at.as_millis() / 1_000;
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::later("save", UNQUEUED, |connection, _| Box::pin(save(connection))),
+    PortCommand::later("bgsave", 0, |connection, words| {
+        Box::pin(save_in_background(connection, words))
+    }),
+    PortCommand::now("lastsave", 0, |connection, _| {
+        let seconds = connection.shared.backend.dumps().status().saved_at.as_millis() / 1_000;
         connection.reply().integer(i64::try_from(seconds).unwrap_or(i64::MAX));
     }),
-    Row::now("replconf", 0, configure),
+    PortCommand::now("replconf", 0, configure),
     // The driver sends the file to a client that has asked for it in the right way.
-    Row::now("sync", UNQUEUED, refuse_replica),
-    Row::now("psync", UNQUEUED, refuse_replica),
+    PortCommand::now("sync", UNQUEUED, refuse_replica),
+    PortCommand::now("psync", UNQUEUED, refuse_replica),
 ];
 
 /// How many bytes a second a reader of a file must take on average, once `resp.timeout_write` has passed.
@@ -39,9 +41,9 @@ const RATE_MIN: u64 = 256 * 1024;
 
 /// What a client has asked for by REPLCONF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::adapters::resp) struct Wanted {
+pub(in crate::adapters::resp) struct SyncOptions {
     /// Whether it takes a file whose length is not known before.
-    takes_delimiter: bool,
+    supports_eof: bool,
     /// Whether it wants no stream of commands behind the file.
     is_file_only: bool,
     is_filtered: bool,
@@ -49,13 +51,13 @@ pub(in crate::adapters::resp) struct Wanted {
     has_functions: bool,
 }
 
-impl Wanted {
+impl SyncOptions {
     /// Takes the options of one REPLCONF.
     fn with(mut self, words: &[Bytes]) -> Result<Self, Error> {
         let (pairs, []) = words.as_chunks::<2>() else { return Err(Error::Syntax) };
         for [option, value] in pairs {
             if is(option, "capa") {
-                self.takes_delimiter |= is(value, "eof");
+                self.supports_eof |= is(value, "eof");
             } else if is(option, "rdb-only") {
                 if value != "0" && value != "1" {
                     return Err(Error::text(
@@ -65,11 +67,11 @@ impl Wanted {
                 self.is_file_only = value == "1";
             } else if is(option, "rdb-filter-only") {
                 if !value.is_empty() && !is(value, "functions") {
-                    return Err(quoting("Unsupported rdb-filter-only option: ", value, ""));
+                    return Err(error_quoting("Unsupported rdb-filter-only option: ", value, ""));
                 }
                 (self.is_filtered, self.has_functions) = (true, !value.is_empty());
             } else if !IGNORED.iter().any(|known| is(option, known)) {
-                return Err(quoting("Unrecognized REPLCONF option: ", option, ""));
+                return Err(error_quoting("Unrecognized REPLCONF option: ", option, ""));
             }
         }
         Ok(self)
@@ -80,9 +82,9 @@ impl Wanted {
 const IGNORED: [&str; 4] = ["listening-port", "ip-address", "version", "rdb-no-compress"];
 
 fn configure(connection: &mut Connection, words: &[Bytes]) {
-    match connection.wanted.with(words.get(1..).unwrap_or_default()) {
-        Ok(wanted) => {
-            connection.wanted = wanted;
+    match connection.sync_options.with(words.get(1..).unwrap_or_default()) {
+        Ok(options) => {
+            connection.sync_options = options;
             connection.ok();
         }
         Err(error) => connection.error(&error.to_string()),
@@ -90,7 +92,7 @@ fn configure(connection: &mut Connection, words: &[Bytes]) {
 }
 
 /// Refuses a command inside MULTI; tells whether it did.
-fn is_refused_in_multi(connection: &mut Connection) -> bool {
+fn reject_in_multi(connection: &mut Connection) -> bool {
     let Some(transaction) = &mut connection.transaction else { return false };
     transaction.refuse();
     connection.error("ERR Command not allowed inside a transaction");
@@ -98,7 +100,7 @@ fn is_refused_in_multi(connection: &mut Connection) -> bool {
 }
 
 fn refuse_replica(connection: &mut Connection, _: &[Bytes]) {
-    if !is_refused_in_multi(connection) {
+    if !reject_in_multi(connection) {
         connection.error(
             "ERR quorate feeds no replicas: take one RDB file with `redis-cli --rdb` (REPLCONF capa eof rdb-only 1, then SYNC), or keep a Redis up to date with `quorate follow --write-back`",
         );
@@ -106,7 +108,7 @@ fn refuse_replica(connection: &mut Connection, _: &[Bytes]) {
 }
 
 /// Begins a file, or replies with the reason against it.
-async fn begin(
+async fn begin_dump(
     connection: &mut Connection,
     has_keys: bool,
 ) -> Option<(Permit, mpsc::Receiver<Bytes>)> {
@@ -114,19 +116,19 @@ async fn begin(
         connection.error("ERR Background save already in progress");
         return None;
     };
-    let pieces = connection.shared.backend.rdb_file(has_keys).await;
-    let pieces = pieces.map_err(|error| connection.node_error(&error)).ok()?;
-    Some((permit, pieces))
+    let chunks = connection.shared.backend.rdb_file(has_keys).await;
+    let chunks = chunks.map_err(|error| connection.node_error(&error)).ok()?;
+    Some((permit, chunks))
 }
 
 async fn begin_saving(connection: &mut Connection) -> Option<JoinHandle<std::io::Result<()>>> {
-    let (permit, pieces) = begin(connection, true).await?;
+    let (permit, chunks) = begin_dump(connection, true).await?;
     let revision = connection.shared.backend.revision();
-    Some(tokio::task::spawn_blocking(move || permit.save(pieces, revision)))
+    Some(tokio::task::spawn_blocking(move || permit.save(chunks, revision)))
 }
 
 async fn save(connection: &mut Connection) {
-    if is_refused_in_multi(connection) {
+    if reject_in_multi(connection) {
         return;
     }
     let Some(saving) = begin_saving(connection).await else { return };
@@ -142,8 +144,8 @@ async fn save_in_background(connection: &mut Connection, words: &[Bytes]) {
     }
     // INFO and the log tell how it ends.
     if begin_saving(connection).await.is_some() {
-        let how = if connection.is_in_exec { "scheduled" } else { "started" };
-        connection.reply().status(&format!("Background saving {how}"));
+        let status = if connection.is_in_exec { "scheduled" } else { "started" };
+        connection.reply().status(&format!("Background saving {status}"));
     }
 }
 
@@ -155,7 +157,7 @@ pub(super) fn path_part(shared: &Shared, part: fn(&Path) -> Option<&Path>) -> St
 
 /// The fields of INFO about RDB files.
 pub(super) fn fields(shared: &Shared) -> [(&'static str, String); 8] {
-    let report = shared.backend.dumps().report();
+    let report = shared.backend.dumps().status();
     let seconds = |time: Option<Duration>| {
         time.map_or_else(|| "-1".to_owned(), |it| it.as_secs().to_string())
     };
@@ -166,7 +168,7 @@ pub(super) fn fields(shared: &Shared) -> [(&'static str, String); 8] {
         ("rdb_bgsave_in_progress", is_busy.clone()),
         ("rdb_last_save_time", (report.saved_at.as_millis() / 1_000).to_string()),
         ("rdb_last_bgsave_status", if report.has_failed { "err" } else { "ok" }.to_owned()),
-        ("rdb_last_bgsave_time_sec", seconds(report.took)),
+        ("rdb_last_bgsave_time_sec", seconds(report.last_duration)),
         ("rdb_current_bgsave_time_sec", seconds(report.busy_since.map(|since| since.elapsed()))),
         ("rdb_saves", report.saves.to_string()),
         ("bgsave_in_progress", is_busy),
@@ -175,10 +177,11 @@ pub(super) fn fields(shared: &Shared) -> [(&'static str, String); 8] {
 
 impl Connection {
     /// Tells whether this command gets an RDB file as its reply.
-    pub(in crate::adapters::resp) fn takes_file(&self, row: &Row) -> bool {
-        let Wanted { takes_delimiter, is_file_only, is_filtered, has_functions } = self.wanted;
+    pub(in crate::adapters::resp) fn expects_rdb(&self, row: &PortCommand) -> bool {
+        let SyncOptions { supports_eof, is_file_only, is_filtered, has_functions } =
+            self.sync_options;
         row.name == "sync"
-            && takes_delimiter
+            && supports_eof
             && is_file_only
             && (has_functions || !is_filtered)
             && self.transaction.is_none()
@@ -187,45 +190,45 @@ impl Connection {
 
 impl Driver {
     /// Sends an RDB file between two equal delimiters, and ends the connection as Redis does.
-    pub(in crate::adapters::resp) async fn send_file(&mut self) -> Result<(), End> {
+    pub(in crate::adapters::resp) async fn send_file(&mut self) -> Result<(), CloseReason> {
         self.flush().await?;
         // The user may have changed while earlier commands ran.
-        self.connection.follow_users();
-        if let Some(text) = self.connection.late_refusal(&[Bytes::from_static(b"sync")], false) {
+        self.connection.refresh_user();
+        if let Some(text) = self.connection.recheck_acl(&[Bytes::from_static(b"sync")], false) {
             self.connection.error(&text);
             return Ok(());
         }
-        let has_keys = !self.connection.wanted.is_filtered;
-        let Some((permit, mut pieces)) = begin(&mut self.connection, has_keys).await else {
+        let has_keys = !self.connection.sync_options.is_filtered;
+        let Some((permit, mut chunks)) = begin_dump(&mut self.connection, has_keys).await else {
             return Ok(());
         };
         // Forty digits that no value can have been chosen to match.
-        let random =
-            node::random().map_err(|error| End::Io(std::io::Error::other(error.to_string())))?;
+        let random = node::random()
+            .map_err(|error| CloseReason::Io(std::io::Error::other(error.to_string())))?;
         let delimiter = ScriptName::of(&random).to_string();
         self.connection.out.add_bytes(format!("$EOF:{delimiter}\r\n").as_str().into());
-        let (begun, timeout) = (Instant::now(), self.connection.shared.config.timeout_write);
-        let (mut sent, mut is_whole) = (0_u64, false);
-        while let Some(piece) = pieces.recv().await {
-            (sent, is_whole) =
-                (sent.saturating_add(piece.len() as u64), FileWriter::is_end(&piece));
-            self.connection.out.add_bytes(BytesMut::from(piece));
+        let (started, timeout) = (Instant::now(), self.connection.shared.config.timeout_write);
+        let (mut sent, mut is_complete) = (0_u64, false);
+        while let Some(chunk) = chunks.recv().await {
+            (sent, is_complete) =
+                (sent.saturating_add(chunk.len() as u64), FileWriter::is_end(&chunk));
+            self.connection.out.add_bytes(BytesMut::from(chunk));
             // The file holds the old values of all keys that change meanwhile, and keeps others from saving.
             let allowed = timeout.saturating_add(Duration::from_secs(sent / RATE_MIN));
-            match begun.checked_add(allowed) {
-                Some(end) => {
-                    timeout_at(end, self.drain()).await.map_err(|_| End::Stalled(timeout))??
-                }
+            match started.checked_add(allowed) {
+                Some(end) => timeout_at(end, self.drain())
+                    .await
+                    .map_err(|_| CloseReason::Stalled(timeout))??,
                 None => self.drain().await?,
             }
         }
         // Before the client can know that the file is whole: it may ask for the next one at once.
         drop(permit);
-        if is_whole {
+        if is_complete {
             self.connection.out.add_bytes(delimiter.as_str().into());
         }
         self.drain().await?;
-        Err(End::Quit)
+        Err(CloseReason::Quit)
     }
 }
 
@@ -237,11 +240,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_options_are_taken_or_give_an_error_of_one_line(
+        fn replconf_succeeds_or_fails_with_one_line(
             words in prop::collection::vec("capa|eof|rdb-only|rdb-filter-only|functions|1|[\\x00-\\x7f]{0,4}", 0..5),
         ) {
             let is_asked = words.iter().any(|word| word == "rdb-only");
-            match Wanted::default().with(&words.into_iter().map(Bytes::from).collect::<Vec<_>>()) {
+            match SyncOptions::default().with(&words.into_iter().map(Bytes::from).collect::<Vec<_>>()) {
                 Ok(wanted) => prop_assert!(is_asked || !wanted.is_file_only),
                 Err(error) => prop_assert!(!error.to_string().contains(['\r', '\n'])),
             }

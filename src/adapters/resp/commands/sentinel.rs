@@ -7,25 +7,37 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use super::super::connection::Connection;
-use super::super::discovery::{host, serving};
+use super::super::discovery::{host, live_endpoints};
 use super::super::server::Shared;
-use super::{Row, help, word};
+use super::{PortCommand, help, word};
 use crate::command::unknown_command;
 use crate::node::RedisEndpoint;
 use crate::resp::Encoder;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::later("sentinel|get-master-addr-by-name", 0, |connection, words| {
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::later("sentinel|get-master-addr-by-name", 0, |connection, words| {
         Box::pin(address(connection, words))
     }),
-    Row::later("sentinel|masters", 0, |connection, words| Box::pin(masters(connection, words))),
-    Row::later("sentinel|master", 0, |connection, words| Box::pin(master(connection, words))),
-    Row::later("sentinel|replicas", 0, |connection, words| others(connection, words, "slave")),
-    Row::later("sentinel|slaves", 0, |connection, words| others(connection, words, "slave")),
-    Row::later("sentinel|sentinels", 0, |connection, words| others(connection, words, "sentinel")),
-    Row::later("sentinel|ckquorum", 0, |connection, words| Box::pin(quorum(connection, words))),
-    Row::now("sentinel|myid", 0, id),
-    Row::now("sentinel|help", 0, sentinel_help),
+    PortCommand::later("sentinel|masters", 0, |connection, words| {
+        Box::pin(masters(connection, words))
+    }),
+    PortCommand::later("sentinel|master", 0, |connection, words| {
+        Box::pin(master(connection, words))
+    }),
+    PortCommand::later("sentinel|replicas", 0, |connection, words| {
+        list_peers(connection, words, "slave")
+    }),
+    PortCommand::later("sentinel|slaves", 0, |connection, words| {
+        list_peers(connection, words, "slave")
+    }),
+    PortCommand::later("sentinel|sentinels", 0, |connection, words| {
+        list_peers(connection, words, "sentinel")
+    }),
+    PortCommand::later("sentinel|ckquorum", 0, |connection, words| {
+        Box::pin(quorum(connection, words))
+    }),
+    PortCommand::now("sentinel|myid", 0, id),
+    PortCommand::now("sentinel|help", 0, sentinel_help),
 ];
 
 /// Names and values of one node, in Redis' order.
@@ -45,7 +57,7 @@ fn write(reply: &mut Encoder<'_>, fields: &Fields) {
 }
 
 /// Refuses a name that the configuration does not have.
-fn is_known(connection: &mut Connection, words: &[Bytes]) -> bool {
+fn check_master_name(connection: &mut Connection, words: &[Bytes]) -> bool {
     let name = words.get(2).cloned().unwrap_or_default();
     let is_known = connection.shared.masters.is_known(&connection.shared.config, &name);
     if !is_known {
@@ -57,7 +69,7 @@ fn is_known(connection: &mut Connection, words: &[Bytes]) -> bool {
 async fn address(connection: &mut Connection, words: &[Bytes]) {
     let name = words.get(2).cloned().unwrap_or_default();
     let is_known = connection.shared.masters.is_known(&connection.shared.config, &name);
-    let endpoints = if is_known { serving(&connection.shared).await } else { Vec::new() };
+    let endpoints = if is_known { live_endpoints(&connection.shared).await } else { Vec::new() };
     let master = endpoints.first().map(|it| (host(&connection.shared, it), it.address));
     let mut reply = connection.reply();
     match master {
@@ -78,7 +90,7 @@ async fn masters(connection: &mut Connection, words: &[Bytes]) {
     if connection.has_read_config {
         return connection.error(&unknown_command(words));
     }
-    let endpoints = serving(&connection.shared).await;
+    let endpoints = live_endpoints(&connection.shared).await;
     let names = connection.shared.masters.names(&connection.shared.config);
     let all: Vec<Fields> =
         names.iter().filter_map(|name| master_fields(connection, name, &endpoints)).collect();
@@ -88,10 +100,10 @@ async fn masters(connection: &mut Connection, words: &[Bytes]) {
 }
 
 async fn master(connection: &mut Connection, words: &[Bytes]) {
-    if !is_known(connection, words) {
+    if !check_master_name(connection, words) {
         return;
     }
-    let endpoints = serving(&connection.shared).await;
+    let endpoints = live_endpoints(&connection.shared).await;
     match master_fields(connection, word(words, 2), &endpoints) {
         Some(fields) => write(&mut connection.reply(), &fields),
         None => connection.error("ERR No node serves: the majority of the cluster is gone"),
@@ -103,8 +115,8 @@ fn master_fields(
     name: &[u8],
     endpoints: &[RedisEndpoint],
 ) -> Option<Fields> {
-    let facts = connection.shared.backend.facts();
-    let silence = connection.shared.backend.silence_max().as_millis().to_string();
+    let node = connection.shared.backend.node_info();
+    let down_after = connection.shared.backend.session_timeout().as_millis().to_string();
     let others = endpoints.len().saturating_sub(1).to_string();
     let mut fields = node_fields(
         &connection.shared,
@@ -113,57 +125,57 @@ fn master_fields(
         "master",
     );
     fields.extend([
-        ("down-after-milliseconds", silence.clone()),
+        ("down-after-milliseconds", down_after.clone()),
         ("info-refresh", "0".to_owned()),
         ("role-reported", "master".to_owned()),
         ("role-reported-time", "0".to_owned()),
-        ("config-epoch", facts.term.to_string()),
+        ("config-epoch", node.term.to_string()),
         ("num-slaves", others.clone()),
         ("num-other-sentinels", others),
-        ("quorum", (facts.voters / 2).saturating_add(1).to_string()),
-        ("failover-timeout", silence),
+        ("quorum", (node.voters / 2).saturating_add(1).to_string()),
+        ("failover-timeout", down_after),
         ("parallel-syncs", "1".to_owned()),
     ]);
     Some(fields)
 }
 
 fn node_fields(shared: &Shared, endpoint: &RedisEndpoint, name: String, flags: &str) -> Fields {
-    let none = || "0".to_owned();
+    let zero = || "0".to_owned();
     vec![
         ("name", name),
         ("ip", host(shared, endpoint)),
         ("port", endpoint.address.port().to_string()),
         ("runid", long_id(endpoint.node)),
         ("flags", flags.to_owned()),
-        ("link-pending-commands", none()),
+        ("link-pending-commands", zero()),
         ("link-refcount", "1".to_owned()),
-        ("last-ping-sent", none()),
-        ("last-ok-ping-reply", none()),
-        ("last-ping-reply", none()),
+        ("last-ping-sent", zero()),
+        ("last-ok-ping-reply", zero()),
+        ("last-ping-reply", zero()),
     ]
 }
 
 /// Gives the other nodes: those beside the master as its replicas, those beside this one as Sentinels.
-fn others<'a>(
+fn list_peers<'a>(
     connection: &'a mut Connection,
     words: &'a [Bytes],
     flags: &'static str,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        if !is_known(connection, words) {
+        if !check_master_name(connection, words) {
             return;
         }
-        let endpoints = serving(&connection.shared).await;
-        let silence = connection.shared.backend.silence_max().as_millis().to_string();
+        let endpoints = live_endpoints(&connection.shared).await;
+        let down_after = connection.shared.backend.session_timeout().as_millis().to_string();
         let shared = &connection.shared;
         let all: Vec<Fields> = match (flags, endpoints.split_first()) {
             ("slave", Some((master, others))) => others
                 .iter()
-                .map(|endpoint| replica_fields(shared, endpoint, master, &silence))
+                .map(|endpoint| replica_fields(shared, endpoint, master, &down_after))
                 .collect(),
             _ => {
                 let others = endpoints.iter().filter(|endpoint| !endpoint.is_own);
-                others.map(|endpoint| sentinel_fields(shared, endpoint, &silence)).collect()
+                others.map(|endpoint| sentinel_fields(shared, endpoint, &down_after)).collect()
             }
         };
         let mut reply = connection.reply();
@@ -176,11 +188,11 @@ fn replica_fields(
     shared: &Shared,
     endpoint: &RedisEndpoint,
     master: &RedisEndpoint,
-    silence: &str,
+    down_after: &str,
 ) -> Fields {
     let mut fields = node_fields(shared, endpoint, endpoint.address.to_string(), "slave");
     fields.extend([
-        ("down-after-milliseconds", silence.to_owned()),
+        ("down-after-milliseconds", down_after.to_owned()),
         ("info-refresh", "0".to_owned()),
         ("role-reported", "slave".to_owned()),
         ("role-reported-time", "0".to_owned()),
@@ -195,10 +207,10 @@ fn replica_fields(
     fields
 }
 
-fn sentinel_fields(shared: &Shared, endpoint: &RedisEndpoint, silence: &str) -> Fields {
+fn sentinel_fields(shared: &Shared, endpoint: &RedisEndpoint, down_after: &str) -> Fields {
     let mut fields = node_fields(shared, endpoint, long_id(endpoint.node), "sentinel");
     fields.extend([
-        ("down-after-milliseconds", silence.to_owned()),
+        ("down-after-milliseconds", down_after.to_owned()),
         ("last-hello-message", "0".to_owned()),
         ("voted-leader", "?".to_owned()),
         ("voted-leader-epoch", "0".to_owned()),
@@ -207,10 +219,10 @@ fn sentinel_fields(shared: &Shared, endpoint: &RedisEndpoint, silence: &str) -> 
 }
 
 async fn quorum(connection: &mut Connection, words: &[Bytes]) {
-    if !is_known(connection, words) {
+    if !check_master_name(connection, words) {
         return;
     }
-    match serving(&connection.shared).await.len() {
+    match live_endpoints(&connection.shared).await.len() {
         0 => connection.error(
             "NOQUORUM 0 usable Sentinels. Not enough available Sentinels to reach the majority and authorize a failover",
         ),
@@ -221,7 +233,7 @@ async fn quorum(connection: &mut Connection, words: &[Bytes]) {
 }
 
 fn id(connection: &mut Connection, _: &[Bytes]) {
-    let id = long_id(connection.shared.backend.facts().node_id);
+    let id = long_id(connection.shared.backend.node_info().node_id);
     connection.reply().bulk(id.as_bytes());
 }
 

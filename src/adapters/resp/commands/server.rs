@@ -8,32 +8,32 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::super::connection::Connection;
-use super::super::copies;
-use super::{Row, help};
+use super::super::wait;
+use super::{PortCommand, help};
 use crate::command::arguments::parse_integer;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::later("time", 0, |connection, _| Box::pin(time(connection))),
-    Row::now("role", 0, role),
-    Row::later("wait", 0, |connection, words| Box::pin(copies::count(connection, words))),
-    Row::now("module|list", 0, empty_array),
-    Row::now("latency|latest", 0, empty_array),
-    Row::now("latency|help", 0, latency_help),
-    Row::later("script|kill", 0, |connection, _| Box::pin(kill_script(connection))),
-    Row::now("script|help", 0, script_help),
-    Row::later("function|kill", 0, |connection, _| Box::pin(kill_script(connection))),
-    Row::now("function|help", 0, function_help),
-    Row::now("monitor", 0, monitor),
-    Row::now("slowlog|get", 0, get),
-    Row::now("slowlog|len", 0, |connection, _| {
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::later("time", 0, |connection, _| Box::pin(time(connection))),
+    PortCommand::now("role", 0, role),
+    PortCommand::later("wait", 0, |connection, words| Box::pin(wait::count(connection, words))),
+    PortCommand::now("module|list", 0, empty_array),
+    PortCommand::now("latency|latest", 0, empty_array),
+    PortCommand::now("latency|help", 0, latency_help),
+    PortCommand::later("script|kill", 0, |connection, _| Box::pin(kill_script(connection))),
+    PortCommand::now("script|help", 0, script_help),
+    PortCommand::later("function|kill", 0, |connection, _| Box::pin(kill_script(connection))),
+    PortCommand::now("function|help", 0, function_help),
+    PortCommand::now("monitor", 0, monitor),
+    PortCommand::now("slowlog|get", 0, get),
+    PortCommand::now("slowlog|len", 0, |connection, _| {
         let len = connection.shared.slow_log.len();
         connection.reply().integer(i64::try_from(len).unwrap_or(i64::MAX));
     }),
-    Row::now("slowlog|reset", 0, |connection, _| {
+    PortCommand::now("slowlog|reset", 0, |connection, _| {
         connection.shared.slow_log.reset();
         connection.ok();
     }),
-    Row::now("slowlog|help", 0, slow_log_help),
+    PortCommand::now("slowlog|help", 0, slow_log_help),
 ];
 
 fn empty_array(connection: &mut Connection, _: &[Bytes]) {
@@ -50,7 +50,7 @@ async fn time(connection: &mut Connection) {
 
 /// Every node takes any command, so every node is a master; its offset is what it has applied.
 fn role(connection: &mut Connection, _: &[Bytes]) {
-    let applied = connection.shared.backend.facts().applied;
+    let applied = connection.shared.backend.node_info().applied;
     let mut reply = connection.reply();
     reply.array(3);
     reply.bulk(b"master");
@@ -116,7 +116,7 @@ fn monitor(connection: &mut Connection, _: &[Bytes]) {
         return connection.error("ERR MONITOR isn't allowed for DENY BLOCKING client");
     }
     if connection.monitor.is_none() {
-        connection.monitor = Some(Arc::clone(&connection.shared.monitors).enter());
+        connection.monitor = Some(Arc::clone(&connection.shared.monitors).register());
     }
     connection.ok();
 }
@@ -141,7 +141,7 @@ fn get(connection: &mut Connection, words: &[Bytes]) {
         reply.array(6);
         reply.integer(number(entry.id.into()));
         reply.integer(number(u128::from(entry.at.as_millis() / 1000)));
-        reply.integer(number(entry.took.as_micros()));
+        reply.integer(number(entry.duration.as_micros()));
         reply.array(entry.words.len());
         entry.words.iter().for_each(|word| reply.bulk(word));
         reply.bulk(entry.client.as_bytes());

@@ -14,7 +14,7 @@ use super::super::connection::Connection;
 use super::super::server::Shared;
 use super::super::slow_log::ENTRIES_MAX;
 use super::saving::path_part;
-use super::{Row, help};
+use super::{PortCommand, help};
 use crate::command::arguments::parse_integer;
 use crate::command::entry::DATABASES;
 use crate::command::eviction::EvictionPolicy;
@@ -25,22 +25,22 @@ use crate::keyspace::{Flags, UnknownFlag};
 use crate::node;
 use crate::pubsub::QueueLimits;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::now("config|get", 0, get),
-    Row::later("config|set", 0, |connection, words| Box::pin(set(connection, words))),
-    Row::now("config|resetstat", 0, reset_stats),
-    Row::now("config|help", 0, config_help),
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::now("config|get", 0, get),
+    PortCommand::later("config|set", 0, |connection, words| Box::pin(set(connection, words))),
+    PortCommand::now("config|resetstat", 0, reset_stats),
+    PortCommand::now("config|help", 0, config_help),
 ];
 
 /// A parameter: its name, what it is, and what may be set.
-struct Parameter(&'static str, fn(&Shared) -> String, Set);
+struct Parameter(&'static str, fn(&Shared) -> String, Setter);
 
 /// What a client may set a parameter to.
-enum Set {
+enum Setter {
     /// What this reads, for as long as the node runs.
-    Anything(fn(&str) -> Result<Change, String>),
+    Parse(fn(&str) -> Result<Change, String>),
     /// What it is already; the text tells why, or where it is set.
-    Same(&'static str),
+    Fixed(&'static str),
 }
 
 /// Something that SET changes.
@@ -48,14 +48,15 @@ enum Change {
     Notify(Flags),
     SlowerThan(i64),
     SlowEntries(usize),
-    Moot(&'static str, String),
+    Inert(&'static str, String),
     /// For the whole cluster.
     Shared(Setting, u64),
 }
 
-const IMMUTABLE: Set = Set::Same("can't set immutable config");
-const PROTECTED: Set = Set::Same("can't set protected config");
-const STORAGE: Set = Set::Same("what is kept on disk is set by data_dir in the configuration file");
+const IMMUTABLE: Setter = Setter::Fixed("can't set immutable config");
+const PROTECTED: Setter = Setter::Fixed("can't set protected config");
+const STORAGE: Setter =
+    Setter::Fixed("what is kept on disk is set by data_dir in the configuration file");
 
 const PARAMETERS: &[Parameter] = &[
     Parameter("appendfsync", |_| "no".to_owned(), STORAGE),
@@ -64,7 +65,9 @@ const PARAMETERS: &[Parameter] = &[
     Parameter(
         "client-output-buffer-limit",
         output_limits,
-        Set::Same("set resp.output_max and resp.output_pubsub_hard_max in the configuration file"),
+        Setter::Fixed(
+            "set resp.output_max and resp.output_pubsub_hard_max in the configuration file",
+        ),
     ),
     Parameter(
         "cluster-enabled",
@@ -78,24 +81,24 @@ const PARAMETERS: &[Parameter] = &[
         PROTECTED,
     ),
     Parameter("dir", |shared| path_part(shared, Path::parent), PROTECTED),
-    Parameter("latency-monitor-threshold", |_| "0".to_owned(), Set::Same("use SLOWLOG")),
+    Parameter("latency-monitor-threshold", |_| "0".to_owned(), Setter::Fixed("use SLOWLOG")),
     Parameter(
         "maxclients",
         |shared| shared.config.clients_max.to_string(),
-        Set::Same("set resp.clients_max in the configuration file"),
+        Setter::Fixed("set resp.clients_max in the configuration file"),
     ),
     Parameter(
         "maxmemory",
         |shared| shared.backend.usage().limit.unwrap_or(0).to_string(),
-        Set::Anything(|value| {
-            let size = bytes(value).map(|size| Change::Shared(Setting::StateMax, size));
+        Setter::Parse(|value| {
+            let size = parse_size(value).map(|size| Change::Shared(Setting::StateMax, size));
             size.ok_or_else(|| "argument must be a memory value".to_owned())
         }),
     ),
     Parameter(
         "maxmemory-policy",
         |shared| shared.backend.eviction_policy().to_string(),
-        Set::Anything(|value| {
+        Setter::Parse(|value| {
             let policy = EvictionPolicy::find(value);
             let change = policy.map(|it| Change::Shared(Setting::EvictionPolicy, it as u64));
             change.ok_or_else(|| format!("argument(s) must be {}", EvictionPolicy::ALLOWED))
@@ -105,7 +108,7 @@ const PARAMETERS: &[Parameter] = &[
     Parameter(
         "notify-keyspace-events",
         |shared| shared.backend.notify_flags().to_string(),
-        Set::Anything(|value| {
+        Setter::Parse(|value| {
             value.parse().map(Change::Notify).map_err(|error: UnknownFlag| error.to_string())
         }),
     ),
@@ -113,7 +116,7 @@ const PARAMETERS: &[Parameter] = &[
     Parameter(
         "proto-max-bulk-len",
         |shared| shared.config.bulk_max.as_u64().to_string(),
-        Set::Same("set resp.bulk_max in the configuration file"),
+        Setter::Fixed("set resp.bulk_max in the configuration file"),
     ),
     Parameter("replica-read-only", |_| "yes".to_owned(), IMMUTABLE),
     Parameter("save", |_| String::new(), STORAGE),
@@ -121,12 +124,12 @@ const PARAMETERS: &[Parameter] = &[
     Parameter(
         "slowlog-log-slower-than",
         |shared| shared.slow_log.slower_than().to_string(),
-        Set::Anything(|value| number(value).map(Change::SlowerThan)),
+        Setter::Parse(|value| number(value).map(Change::SlowerThan)),
     ),
     Parameter(
         "slowlog-max-len",
         |shared| shared.slow_log.entries_max().to_string(),
-        Set::Anything(|value| {
+        Setter::Parse(|value| {
             let count = usize::try_from(number(value)?).ok().filter(|count| *count <= ENTRIES_MAX);
             let text = || format!("argument must be between 0 and {ENTRIES_MAX}");
             count.map(Change::SlowEntries).ok_or_else(text)
@@ -135,7 +138,7 @@ const PARAMETERS: &[Parameter] = &[
     Parameter(
         "tcp-keepalive",
         |shared| shared.config.keepalive_seconds().to_string(),
-        Set::Same("set resp.tcp_keepalive in the configuration file"),
+        Setter::Fixed("set resp.tcp_keepalive in the configuration file"),
     ),
     Parameter(
         "tls-port",
@@ -150,13 +153,13 @@ const PARAMETERS: &[Parameter] = &[
     Parameter(
         "timeout",
         |shared| shared.config.timeout_idle.as_secs().to_string(),
-        Set::Same("set resp.timeout_idle in the configuration file"),
+        Setter::Fixed("set resp.timeout_idle in the configuration file"),
     ),
 ];
 
 /// Parameters of Redis that make no difference here, with its defaults: how it stores, frees and encodes what clients see
 /// alike. They may be set to anything that Redis takes, and read so then.
-const MOOT: &[(&str, &str)] = &[
+const INERT_PARAMETERS: &[(&str, &str)] = &[
     ("activedefrag", "no"),
     ("activerehashing", "yes"),
     ("aof-use-rdb-preamble", "yes"),
@@ -189,7 +192,7 @@ const MOOT: &[(&str, &str)] = &[
 ];
 
 /// What clients have set of [`MOOT`].
-pub(in crate::adapters::resp) type Moot = Mutex<BTreeMap<&'static str, String>>;
+pub(in crate::adapters::resp) type InertSettings = Mutex<BTreeMap<&'static str, String>>;
 
 fn number(value: &str) -> Result<i64, String> {
     let number = parse_integer(value.as_bytes());
@@ -217,65 +220,69 @@ fn get(connection: &mut Connection, words: &[Bytes]) {
     let shared = &connection.shared;
     let known = PARAMETERS.iter().filter(|Parameter(name, ..)| is_wanted(name));
     let known = known.map(|Parameter(name, read, _)| (*name, read(shared)));
-    let set = shared.moot.lock().clone();
-    let moot = MOOT.iter().filter(|(name, _)| is_wanted(name));
-    let moot = moot.map(|(name, default)| {
-        (*name, set.get(name).map_or_else(|| (*default).to_owned(), Clone::clone))
+    let overrides = shared.inert_settings.lock().clone();
+    let inert = INERT_PARAMETERS.iter().filter(|(name, _)| is_wanted(name));
+    let inert = inert.map(|(name, default)| {
+        (*name, overrides.get(name).map_or_else(|| (*default).to_owned(), Clone::clone))
     });
-    let found: Vec<_> = known.chain(moot).collect();
+    let matching: Vec<_> = known.chain(inert).collect();
     let mut reply = connection.reply();
-    reply.map(found.len());
-    for (name, value) in found {
+    reply.map(matching.len());
+    for (name, value) in matching {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
     }
 }
 
 /// What it means to set a parameter, if anything changes.
-fn change(shared: &Shared, name: &str, value: &str) -> Option<Result<Option<Change>, String>> {
-    if let Some((name, default)) = MOOT.iter().find(|(known, _)| *known == name) {
+fn parse_change(
+    shared: &Shared,
+    name: &str,
+    value: &str,
+) -> Option<Result<Option<Change>, String>> {
+    if let Some((name, default)) = INERT_PARAMETERS.iter().find(|(known, _)| *known == name) {
         let is_switch = ["yes", "no"].contains(default);
         return Some(match is_switch {
             true if !["yes", "no"].contains(&value) => {
                 Err("argument must be 'yes' or 'no'".to_owned())
             }
-            true => Ok(Some(Change::Moot(name, value.to_owned()))),
-            false => number(value).map(|number| Some(Change::Moot(name, number.to_string()))),
+            true => Ok(Some(Change::Inert(name, value.to_owned()))),
+            false => number(value).map(|number| Some(Change::Inert(name, number.to_string()))),
         });
     }
     let Parameter(_, read, set) = PARAMETERS.iter().find(|Parameter(known, ..)| *known == name)?;
     Some(match set {
-        Set::Anything(parse) => parse(value).map(Some),
-        Set::Same(_) if read(shared).eq_ignore_ascii_case(value) => Ok(None),
-        Set::Same(_) if name == "client-output-buffer-limit" && has_limits(shared, value) => {
+        Setter::Parse(parse) => parse(value).map(Some),
+        Setter::Fixed(_) if read(shared).eq_ignore_ascii_case(value) => Ok(None),
+        Setter::Fixed(_) if name == "client-output-buffer-limit" && has_limits(shared, value) => {
             Ok(None)
         }
-        Set::Same(reason) => Err((*reason).to_owned()),
+        Setter::Fixed(reason) => Err((*reason).to_owned()),
     })
 }
 
 /// Tells whether some classes of clients have the limits that a text names, as `pubsub 32mb 8mb 60`.
 fn has_limits(shared: &Shared, text: &str) -> bool {
-    let own = output_limits(shared);
-    let own: Vec<_> = own.split(' ').collect();
+    let current = output_limits(shared);
+    let current: Vec<_> = current.split(' ').collect();
     let words: Vec<_> = text.split_whitespace().collect();
     let (classes, rest) = words.as_chunks::<4>();
     rest.is_empty()
         && !classes.is_empty()
         && classes.iter().all(|[class, limits @ ..]| {
             let class = if *class == "replica" { "slave" } else { class };
-            let mut own = own.chunks(4).filter(|own| own.first() == Some(&class));
-            own.any(|own| {
-                let pairs = own.iter().skip(1).zip(limits);
-                pairs
-                    .into_iter()
-                    .all(|(own, limit)| bytes(own).is_some() && bytes(own) == bytes(limit))
+            let mut current = current.chunks(4).filter(|current| current.first() == Some(&class));
+            current.any(|current| {
+                let pairs = current.iter().skip(1).zip(limits);
+                pairs.into_iter().all(|(current, limit)| {
+                    parse_size(current).is_some() && parse_size(current) == parse_size(limit)
+                })
             })
         })
 }
 
 /// Reads a size as Redis' configuration has it: `32mb` is 32 MiB, `32m` 32 million bytes.
-fn bytes(text: &str) -> Option<u64> {
+fn parse_size(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
     let units = [("gb", 1 << 30), ("mb", 1 << 20), ("kb", 1 << 10)];
     let units = units.into_iter().chain([("g", 1_000_000_000), ("m", 1_000_000), ("k", 1000)]);
@@ -296,7 +303,7 @@ async fn set_shared(connection: &mut Connection, changes: Vec<(Setting, u64)>) -
     if changes.is_empty() || is_default && has_none() {
         return true;
     }
-    log(connection, ClusterCommand::Set(changes)).await
+    replicate(connection, ClusterCommand::Set(changes)).await
 }
 
 /// Sets the flags of keyspace notifications in the same way; below feature level 3, on this node only.
@@ -308,10 +315,10 @@ async fn set_notify_flags(connection: &mut Connection, flags: Flags) -> bool {
         backend.set_notify_flags(flags);
         return true;
     }
-    log(connection, ClusterCommand::Notify(flags.bits())).await
+    replicate(connection, ClusterCommand::Notify(flags.bits())).await
 }
 
-async fn log(connection: &mut Connection, command: ClusterCommand) -> bool {
+async fn replicate(connection: &mut Connection, command: ClusterCommand) -> bool {
     let request = Request::One(Operation::new(0, Command::Cluster(command)));
     let reply = connection.shared.backend.execute(vec![request]).await.pop();
     match reply.unwrap_or(Err(node::Error::Stopped)) {
@@ -331,7 +338,7 @@ async fn set(connection: &mut Connection, words: &[Bytes]) {
     for [name, value] in pairs {
         let shown = String::from_utf8_lossy(name);
         let value = String::from_utf8_lossy(value);
-        match change(&connection.shared, &shown.to_ascii_lowercase(), &value) {
+        match parse_change(&connection.shared, &shown.to_ascii_lowercase(), &value) {
             None => {
                 return connection.error(&format!(
                     "ERR Unknown option or number of arguments for CONFIG SET - '{shown}'"
@@ -346,10 +353,10 @@ async fn set(connection: &mut Connection, words: &[Bytes]) {
         }
     }
     // The changes that can fail go first.
-    let of_cluster = |change: &Change| {
+    let as_shared = |change: &Change| {
         if let Change::Shared(setting, value) = change { Some((*setting, *value)) } else { None }
     };
-    if !set_shared(connection, changes.iter().filter_map(of_cluster).collect()).await {
+    if !set_shared(connection, changes.iter().filter_map(as_shared).collect()).await {
         return;
     }
     for change in &changes {
@@ -364,7 +371,7 @@ async fn set(connection: &mut Connection, words: &[Bytes]) {
         match change {
             Change::SlowerThan(micros) => shared.slow_log.set_slower_than(micros),
             Change::SlowEntries(count) => shared.slow_log.set_entries_max(count),
-            Change::Moot(name, value) => drop(shared.moot.lock().insert(name, value)),
+            Change::Inert(name, value) => drop(shared.inert_settings.lock().insert(name, value)),
             Change::Notify(_) | Change::Shared(..) => {}
         }
     }
@@ -372,7 +379,7 @@ async fn set(connection: &mut Connection, words: &[Bytes]) {
 }
 
 fn reset_stats(connection: &mut Connection, _: &[Bytes]) {
-    connection.shared.stats.reset(connection.shared.backend.tally());
+    connection.shared.stats.reset(connection.shared.backend.key_stats());
     connection.ok();
 }
 

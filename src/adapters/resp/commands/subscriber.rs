@@ -5,12 +5,13 @@
 use bytes::Bytes;
 
 use super::super::connection::Connection;
-use super::super::listening::Choices;
-use super::{Row, SUBSCRIBER, is};
+use super::super::subscriptions::SubscriberOptions;
+use super::{PortCommand, SUBSCRIBER, is};
 use crate::command::Error;
 use crate::pubsub::{Counters, Policy, QueueReport};
 
-pub(super) const ROWS: &[Row] = &[Row::now("quorate.subscriber", SUBSCRIBER, subscriber)];
+pub(super) const ROWS: &[PortCommand] =
+    &[PortCommand::now("quorate.subscriber", SUBSCRIBER, subscriber)];
 
 const POLICIES: [(&str, Policy); 3] = [
     ("disconnect", Policy::Disconnect),
@@ -24,47 +25,47 @@ const POLICIES: [(&str, Policy); 3] = [
 /// POLICY is for what the connection subscribes to from now on, the others for all that it gets from now on. Without
 /// arguments it tells what is chosen, what waits and what was lost.
 fn subscriber(connection: &mut Connection, words: &[Bytes]) {
-    let named = words.get(1..).unwrap_or_default();
-    if named.is_empty() {
-        return tell(connection);
+    let args = words.get(1..).unwrap_or_default();
+    if args.is_empty() {
+        return write_status(connection);
     }
-    match parse(connection.listening.choices, named) {
-        Some(choices) => {
-            connection.listening.choose(choices);
+    match parse(connection.pubsub.options, args) {
+        Some(options) => {
+            connection.pubsub.set_options(options);
             connection.ok();
         }
         None => connection.error(&Error::Syntax.to_string()),
     }
 }
 
-fn parse(mut choices: Choices, named: &[Bytes]) -> Option<Choices> {
-    let (pairs, odd) = named.as_chunks::<2>();
+fn parse(mut options: SubscriberOptions, args: &[Bytes]) -> Option<SubscriberOptions> {
+    let (pairs, odd) = args.as_chunks::<2>();
     if !odd.is_empty() {
         return None;
     }
     for [name, value] in pairs {
         if is(name, "policy") {
-            choices.policy = POLICIES.iter().find(|(word, _)| is(value, word))?.1;
+            options.policy = POLICIES.iter().find(|(word, _)| is(value, word))?.1;
         } else if is(name, "losses") {
-            choices.has_losses = switch(value)?;
+            options.reports_losses = parse_on_off(value)?;
         } else if is(name, "causal") {
-            choices.is_causal = switch(value)?;
+            options.is_causal = parse_on_off(value)?;
         } else {
             return None;
         }
     }
-    Some(choices)
+    Some(options)
 }
 
-fn switch(word: &[u8]) -> Option<bool> {
+fn parse_on_off(word: &[u8]) -> Option<bool> {
     if is(word, "on") { Some(true) } else { is(word, "off").then_some(false) }
 }
 
-fn tell(connection: &mut Connection) {
-    let Choices { policy, has_losses, is_causal } = connection.listening.choices;
+fn write_status(connection: &mut Connection) {
+    let SubscriberOptions { policy, reports_losses, is_causal } = connection.pubsub.options;
     let policy = POLICIES.iter().find(|(_, known)| *known == policy).map_or("", |(word, _)| word);
     let word = |is_on: bool| if is_on { "on" } else { "off" };
-    let QueueReport { queued, queued_bytes, counters } = connection.listening.report();
+    let QueueReport { queued, queued_bytes, counters } = connection.pubsub.report();
     let Counters { lost_slow, lost_link, lost_uncounted, replaced, .. } = counters;
     let numbers = [
         ("queued", queued),
@@ -77,7 +78,7 @@ fn tell(connection: &mut Connection) {
     let mut reply = connection.reply();
     reply.map(numbers.len().saturating_add(3));
     for (name, value) in
-        [("policy", policy), ("losses", word(has_losses)), ("causal", word(is_causal))]
+        [("policy", policy), ("losses", word(reports_losses)), ("causal", word(is_causal))]
     {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());

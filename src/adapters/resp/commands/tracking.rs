@@ -9,22 +9,22 @@ use bytes::Bytes;
 
 use super::super::connection::Connection;
 use super::super::tracking::{Mode, Options, Tracking};
-use super::{Row, is, word};
+use super::{PortCommand, is, word};
 use crate::command::Error;
 use crate::command::arguments::parse_integer;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::now("client|tracking", 0, tracking),
-    Row::now("client|caching", 0, caching),
-    Row::now("client|trackinginfo", 0, facts),
-    Row::now("client|getredir", 0, redirection),
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::now("client|tracking", 0, tracking),
+    PortCommand::now("client|caching", 0, caching),
+    PortCommand::now("client|trackinginfo", 0, tracking_info),
+    PortCommand::now("client|getredir", 0, redirection),
 ];
 
 /// How many prefixes a connection may have, and how long each may be. Each write is compared with all of them.
 const PREFIXES_MAX: usize = 256;
 const PREFIX_MAX: usize = 1024;
 
-const SWITCH: &str =
+const MODE_SWITCH_HINT: &str =
     "before disabling tracking for this client, and then re-enabling it with a different mode.";
 
 /// Reads the words behind `CLIENT TRACKING`. Gives nothing for `OFF`.
@@ -84,9 +84,9 @@ fn check_prefixes(old: &[Bytes], new: &[Bytes]) -> Result<(), String> {
             "ERR a client can have {PREFIXES_MAX} prefixes of at most {PREFIX_MAX} bytes each"
         ));
     }
-    for (place, prefix) in new.iter().enumerate() {
+    for (index, prefix) in new.iter().enumerate() {
         let existing = old.iter().map(|other| ("an existing", other));
-        let provided = new.iter().skip(place + 1).map(|other| ("another provided", other));
+        let provided = new.iter().skip(index + 1).map(|other| ("another provided", other));
         let mut others = existing.chain(provided);
         if let Some((which, other)) =
             others.find(|(_, other)| other.starts_with(prefix) || prefix.starts_with(other))
@@ -104,10 +104,10 @@ fn turn_on(connection: &mut Connection, options: Options, new: &[Bytes]) -> Resu
     let before = connection.tracking.as_deref();
     match (before.map(|it| it.options.mode), options.mode) {
         (Some(old), new) if (old == Mode::Broadcast) != (new == Mode::Broadcast) => {
-            return Err(format!("ERR You can't switch BCAST mode on/off {SWITCH}"));
+            return Err(format!("ERR You can't switch BCAST mode on/off {MODE_SWITCH_HINT}"));
         }
         (Some(Mode::OptIn), Mode::OptOut) | (Some(Mode::OptOut), Mode::OptIn) => {
-            return Err(format!("ERR You can't switch OPTIN/OPTOUT mode {SWITCH}"));
+            return Err(format!("ERR You can't switch OPTIN/OPTOUT mode {MODE_SWITCH_HINT}"));
         }
         _ => check_prefixes(before.map(|it| it.tracker.prefixes()).unwrap_or_default(), new)?,
     }
@@ -122,21 +122,21 @@ fn turn_on(connection: &mut Connection, options: Options, new: &[Bytes]) -> Resu
     }
     if connection.is_in_exec {
         // The reads of the same transaction have run before this.
-        tracking.distrust();
+        tracking.invalidate_all();
     }
     Ok(())
 }
 
 fn tracking(connection: &mut Connection, words: &[Bytes]) {
     let exists = |id| connection.shared.registry.find(id).is_some();
-    let done = parse(words.get(2..).unwrap_or_default(), exists).and_then(|asked| {
-        let Some((options, prefixes)) = asked else {
+    let result = parse(words.get(2..).unwrap_or_default(), exists).and_then(|parsed| {
+        let Some((options, prefixes)) = parsed else {
             connection.tracking = None;
             return Ok(());
         };
         turn_on(connection, options, &prefixes)
     });
-    match done {
+    match result {
         Ok(()) => connection.ok(),
         Err(text) => connection.error(&text),
     }
@@ -171,7 +171,7 @@ fn redirected_to(connection: &Connection) -> i64 {
     id.map_or(-1, |id| id.try_into().unwrap_or(i64::MAX))
 }
 
-fn facts(connection: &mut Connection, _: &[Bytes]) {
+fn tracking_info(connection: &mut Connection, _: &[Bytes]) {
     let (mut flags, mut prefixes) = (vec!["off"], Vec::new());
     if let Some(tracking) = &connection.tracking {
         let Options { mode, is_no_loop, .. } = tracking.options;
@@ -215,7 +215,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_words_give_options_that_fit_together_or_an_error(
+        fn parse_returns_consistent_options_or_an_error(
             first in "on|ON|off|\\PC{0,3}",
             rest in prop::collection::vec("bcast|OPTIN|optout|noloop|prefix|redirect|-?[0-9]{1,20}|\\PC{0,3}", 0..6),
         ) {

@@ -11,18 +11,20 @@ use bytes::{Bytes, BytesMut};
 use super::super::connection::Connection;
 use super::super::transaction::{Slot, Transaction};
 use super::super::{reply, restore};
-use super::{MANY, Row, UNQUEUED};
-use crate::bridge::Verbatim;
+use super::{MANY_ARGS, PortCommand, UNQUEUED};
+use crate::bridge::RawCommand;
 use crate::command::{Reply, Request, Watched};
 use crate::node;
 use crate::pubsub::Draft;
 
-pub(super) const ROWS: &[Row] = &[
-    Row::now("multi", UNQUEUED, multi),
-    Row::later("exec", UNQUEUED, |connection, _| Box::pin(exec(connection))),
-    Row::now("discard", UNQUEUED, discard),
-    Row::later("watch", UNQUEUED | MANY, |connection, words| Box::pin(watch(connection, words))),
-    Row::now("unwatch", 0, unwatch),
+pub(super) const ROWS: &[PortCommand] = &[
+    PortCommand::now("multi", UNQUEUED, multi),
+    PortCommand::later("exec", UNQUEUED, |connection, _| Box::pin(exec(connection))),
+    PortCommand::now("discard", UNQUEUED, discard),
+    PortCommand::later("watch", UNQUEUED | MANY_ARGS, |connection, words| {
+        Box::pin(watch(connection, words))
+    }),
+    PortCommand::now("unwatch", 0, unwatch),
 ];
 
 /// How many keys one connection may watch.
@@ -60,14 +62,14 @@ async fn watch(connection: &mut Connection, words: &[Bytes]) {
             .error(&format!("ERR {count} watched keys exceed limit of {WATCHED_MAX}"));
     }
     let database = connection.database;
-    let (pass, is_first) = (connection.pass().await, connection.watched.is_empty());
-    if is_first && let Some((proxy, pass)) = connection.proxy.as_mut().zip(pass.as_ref()) {
-        proxy.begin_watch(pass);
+    let (permit, is_first) = (connection.permit().await, connection.watched.is_empty());
+    if is_first && let Some((proxy, permit)) = connection.proxy.as_mut().zip(permit.as_ref()) {
+        proxy.begin_watch(permit);
     }
-    let revision = if let Some(redis) = connection.redis(pass.as_ref()) {
+    let revision = if let Some(redis) = connection.redis(permit.as_ref()) {
         // Redis has not heard of an UNWATCH or a DISCARD.
         let all = is_first.then(|| vec!["UNWATCH".into()]).into_iter().chain([words.to_vec()]);
-        let all: Vec<_> = all.map(|words| Verbatim { database, words }).collect();
+        let all: Vec<_> = all.map(|words| RawCommand { database, words }).collect();
         match redis.execute(&all).await.pop() {
             Some(error) if error.starts_with(b"-") => return connection.out.add_bytes(error),
             _ => 0,
@@ -121,28 +123,28 @@ async fn try_exec(connection: &mut Connection) {
     let Some(transaction) = connection.transaction.take() else {
         return connection.error("ERR EXEC without MULTI");
     };
-    let mut transaction = connection.checked_again(transaction);
+    let mut transaction = connection.recheck_transaction(transaction);
     let words = std::mem::take(&mut transaction.words);
     let watched = std::mem::take(&mut connection.watched);
     if transaction.is_refused() {
         return connection.error("EXECABORT Transaction discarded because of previous errors.");
     }
-    let (pass, is_watched) = (connection.pass().await, !watched.is_empty());
-    let bridged = connection.proxy.as_ref().zip(pass.as_ref());
-    if is_watched && bridged.is_some_and(|(proxy, pass)| !proxy.is_watching(pass)) {
+    let (permit, is_watched) = (connection.permit().await, !watched.is_empty());
+    let bridged = connection.proxy.as_ref().zip(permit.as_ref());
+    if is_watched && bridged.is_some_and(|(proxy, permit)| !proxy.is_watching(permit)) {
         return connection.reply().nil_array();
     }
-    let drafts = match connection.redis(pass.as_ref()) {
+    let drafts = match connection.redis(permit.as_ref()) {
         Some(_) => Vec::new(),
         None => transaction.log_messages(is_watched, &*connection.shared.backend),
     };
     let mut counts = Vec::new().into_iter();
     let (slots, request, verbatim) =
         transaction.split(watched.clone(), connection.database, &connection.binder);
-    let (mut replies, mut of_redis) = (Vec::new().into_iter(), Vec::new().into_iter());
-    if let Some(redis) = connection.redis(pass.as_ref()) {
+    let (mut replies, mut redis_replies) = (Vec::new().into_iter(), Vec::new().into_iter());
+    if let Some(redis) = connection.redis(permit.as_ref()) {
         match Box::pin(redis.transact(&verbatim, is_watched)).await {
-            Ok(items) => of_redis = items.into_iter(),
+            Ok(items) => redis_replies = items.into_iter(),
             Err(reply) => return connection.out.add_bytes(reply),
         }
     } else if let Some(request) = request {
@@ -150,22 +152,22 @@ async fn try_exec(connection: &mut Connection) {
         counts = counted.into_iter();
         match answer {
             Ok(Reply::Array(items)) => replies = items.into_iter(),
-            Ok(other) if connection.must_repeat(&other) => {
+            Ok(other) if connection.must_retry(&other) => {
                 (connection.transaction, connection.watched) =
-                    (Some(connection.queue_again(words)), watched);
+                    (Some(connection.requeue(words)), watched);
                 return;
             }
             // A watched key has changed, or the transaction was refused whole.
             Ok(other) => {
                 let size = other.size();
-                connection.answer(other, size, 0).await;
+                connection.add_reply(other, size, 0).await;
                 return;
             }
             Err(error) => return connection.node_error(&error),
         }
     }
-    drop(pass);
-    write_replies(connection, slots, replies, of_redis, counts).await;
+    drop(permit);
+    write_replies(connection, slots, replies, redis_replies, counts).await;
 }
 
 /// Writes the array of EXEC, and runs the port's own commands in their places.
@@ -173,7 +175,7 @@ async fn write_replies(
     connection: &mut Connection,
     slots: Vec<Slot>,
     mut replies: IntoIter<Reply>,
-    mut of_redis: IntoIter<BytesMut>,
+    mut redis_replies: IntoIter<BytesMut>,
     mut counts: IntoIter<u64>,
 ) {
     // Pushes wait until the port has written the array or left it out.
@@ -181,19 +183,19 @@ async fn write_replies(
     connection.is_in_exec = true;
     let mut size = 0;
     for slot in slots {
-        connection.turn.spend(1).await;
+        connection.budget.spend(1).await;
         match slot {
-            Slot::Node | Slot::Restore(_) if let Some(reply) = of_redis.next() => {
+            Slot::Node | Slot::Restore(_) if let Some(reply) = redis_replies.next() => {
                 connection.out.add_bytes(reply)
             }
             Slot::Node => {
                 let reply = replies.next().unwrap_or(Reply::Nil);
-                let own = reply::size(&reply, &mut connection.turn).await;
-                size = connection.answer(reply, own, size).await;
+                let reply_size = reply::size(&reply, &mut connection.budget).await;
+                size = connection.add_reply(reply, reply_size, size).await;
             }
-            Slot::Restore(mistake) => {
-                let refusal = restore::refusal(&replies.next().unwrap_or(Reply::Nil), mistake);
-                size = connection.answer(refusal, 0, size).await;
+            Slot::Restore(error) => {
+                let refusal = restore::refusal(&replies.next().unwrap_or(Reply::Nil), error);
+                size = connection.add_reply(refusal, 0, size).await;
             }
             Slot::Count => match (replies.next(), counts.next().unwrap_or(0)) {
                 (Some(Reply::Error(error)), _) => connection.error(&error.to_string()),

@@ -6,8 +6,8 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 
 use super::*;
 use crate::transport::Tls;
-use crate::transport::outside::TlsClient;
 use crate::transport::port_tls::issue;
+use crate::transport::tls_client::TlsClient;
 
 async fn open(access: Access, clients_max: usize) -> Result<Server, super::super::Error> {
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -20,9 +20,10 @@ async fn open_tls(tls: &Tls, clients_max: usize) -> Server {
 }
 
 /// Trusts the authority that `folder` has now.
-fn client(folder: &Path, own: Option<&Tls>) -> TlsClient {
-    let own = own.map(|own| (own.certificate_file.as_path(), own.key_file.as_path()));
-    TlsClient::new(Some(&folder.join("authorities.pem")), own).unwrap()
+fn client(folder: &Path, identity: Option<&Tls>) -> TlsClient {
+    let identity =
+        identity.map(|identity| (identity.certificate_file.as_path(), identity.key_file.as_path()));
+    TlsClient::new(Some(&folder.join("authorities.pem")), identity).unwrap()
 }
 
 async fn connect(
@@ -37,7 +38,7 @@ async fn ping(stream: Option<impl AsyncRead + AsyncWrite + Unpin>) -> String {
     let mut line = String::new();
     if let Some(mut stream) = stream {
         let _ended = stream.write_all(b"PING\r\n").await;
-        let _ended = timeout(PATIENCE, BufReader::new(stream).read_line(&mut line)).await.unwrap();
+        let _ended = timeout(TIMEOUT, BufReader::new(stream).read_line(&mut line)).await.unwrap();
     }
     line.trim_end().to_owned()
 }
@@ -54,7 +55,7 @@ async fn large_values_and_pipelines_pass_through_tls_whole() {
     stream.write_all(&request).await.unwrap();
     stream.flush().await.unwrap();
     let mut replies = Vec::new();
-    timeout(PATIENCE, stream.read_to_end(&mut replies)).await.unwrap().unwrap();
+    timeout(TIMEOUT, stream.read_to_end(&mut replies)).await.unwrap().unwrap();
     let got = [&bulk[..], b"+PONG\r\n"].concat().repeat(6);
     assert!(replies == [&b"+OK\r\n"[..], &got, b"+OK\r\n"].concat());
 }
@@ -67,8 +68,8 @@ async fn client_certificates_are_required_or_optional_and_always_checked() {
     for (is_optional, without) in [(false, ""), (true, "+PONG")] {
         tls.client_certificate_optional = is_optional;
         let server = open_tls(&tls, 10).await;
-        for (own, reply) in [(Some(&tls), "+PONG"), (None, without), (Some(&foreign), "")] {
-            assert_eq!(ping(connect(&server, &client(folder.path(), own)).await).await, reply);
+        for (identity, reply) in [(Some(&tls), "+PONG"), (None, without), (Some(&foreign), "")] {
+            assert_eq!(ping(connect(&server, &client(folder.path(), identity)).await).await, reply);
         }
         let exposed = Config { listen: "0.0.0.0:0".parse().unwrap(), ..Config::default() };
         let access = Access { tls: Some(tls.clone()), ..Access::default() };
@@ -77,7 +78,7 @@ async fn client_certificates_are_required_or_optional_and_always_checked() {
 }
 
 #[tokio::test]
-async fn plain_silent_and_surplus_clients_are_sent_away() {
+async fn plaintext_stalled_and_excess_clients_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let (mut tls, client) = (issue(folder.path()), client(folder.path(), None));
     let server = open_tls(&tls, 1).await;
@@ -91,12 +92,12 @@ async fn plain_silent_and_surplus_clients_are_sent_away() {
     for beginning in [&[][..], &[22, 3, 1, 1], &[22; 64]] {
         let mut stream = TcpStream::connect(server.address()).await.unwrap();
         stream.write_all(beginning).await.unwrap();
-        let _ended = timeout(PATIENCE, stream.read_to_end(&mut Vec::new())).await.unwrap();
+        let _ended = timeout(TIMEOUT, stream.read_to_end(&mut Vec::new())).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn new_files_serve_new_connections_and_open_ones_stay() {
+async fn certificate_reload_keeps_open_connections() {
     let folder = tempfile::tempdir().unwrap();
     let server = open_tls(&issue(folder.path()), 10).await;
     let old = client(folder.path(), None);
@@ -108,14 +109,14 @@ async fn new_files_serve_new_connections_and_open_ones_stay() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    timeout(PATIENCE, renewed).await.unwrap();
+    timeout(TIMEOUT, renewed).await.unwrap();
     assert!(connect(&server, &old).await.is_none());
     assert_eq!(ping(early).await, "+PONG");
 }
 
 #[cfg(unix)]
 #[tokio::test]
-async fn a_unix_socket_replaces_only_a_dead_one_and_goes_with_its_port() {
+async fn unix_socket_replaces_only_stale_file_and_is_removed_on_shutdown() {
     use std::os::unix::fs::PermissionsExt;
 
     let folder = tempfile::tempdir().unwrap();

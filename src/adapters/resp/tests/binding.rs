@@ -15,7 +15,7 @@ impl Fixture {
     }
 
     async fn ended(&self) -> Vec<u64> {
-        timeout(PATIENCE, self.node.clients.ended(9)).await.expect("an end in time")
+        timeout(TIMEOUT, self.node.clients.ended(9)).await.expect("an end in time")
     }
 }
 
@@ -28,8 +28,8 @@ async fn writes_are_bound_from_on_to_off() {
     let replies =
         ["+OK", "+OK", "+OK", "'2'", "+OK", "+OK", "+OK", "+OK", "+OK", "+OK", "+RESET", "+OK"];
     client.check(request, &replies).await;
-    let own = Binding::Client(1);
-    assert_eq!(fixture.bindings(), [NONE, own, NONE, NODE, NONE, own, NONE]);
+    let by_client = Binding::Client(1);
+    assert_eq!(fixture.bindings(), [NONE, by_client, NONE, NODE, NONE, by_client, NONE]);
     let syntax = "-ERR syntax error";
     let arity = "-ERR wrong number of arguments for 'quorate.bind' command";
     client.check("QUORATE.BIND", &[arity]).await;
@@ -57,7 +57,7 @@ async fn a_transaction_is_bound_operation_by_operation() {
 }
 
 #[tokio::test]
-async fn patterns_bind_for_clients_that_know_of_nothing() {
+async fn patterns_bind_without_client_opt_in() {
     let rules = [
         Bind { key: "roomcaches".to_owned(), to: BindTo::Connection },
         Bind { key: "roomcount".to_owned(), to: BindTo::Node },
@@ -75,7 +75,7 @@ async fn patterns_bind_for_clients_that_know_of_nothing() {
 }
 
 #[tokio::test]
-async fn every_way_in_which_a_connection_ends_is_noted() {
+async fn every_kind_of_disconnect_releases_the_client() {
     let fixture = Fixture::open().await;
     let mut all = Vec::new();
     for _ in 0..4 {
@@ -89,7 +89,7 @@ async fn every_way_in_which_a_connection_ends_is_noted() {
     last.check("CLIENT KILL ID 3", &[":1"]).await;
     for count in 1..=3 {
         let clients = &fixture.node.clients;
-        until("a release", || !clients.is_bound(count)).await;
+        wait_until("a release", || !clients.is_bound(count)).await;
     }
     drop(killed);
     let node = Arc::clone(&fixture.node);

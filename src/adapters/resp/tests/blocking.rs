@@ -5,12 +5,12 @@
 use super::*;
 
 #[tokio::test]
-async fn a_blocked_client_is_served_and_then_runs_what_it_sent_behind() {
+async fn pipelined_commands_run_after_the_blocking_pop() {
     let fixture = Fixture::open().await;
     let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.request("SET k v\nBLPOP l 0\nGET k").await;
     assert_eq!(a.next_text().await, "+OK");
-    until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
+    wait_until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
     b.check("SET k w\nRPUSH l x", &["+OK", ":1"]).await;
     assert_eq!(a.next_text().await, "['l' 'x']");
     assert_eq!(a.next_text().await, "'w'");
@@ -18,7 +18,7 @@ async fn a_blocked_client_is_served_and_then_runs_what_it_sent_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn time_runs_out() {
+async fn blocking_pop_times_out() {
     let fixture = Fixture::open().await;
     let mut a = fixture.connect().await;
     a.check("BLPOP l 2.5\nPING", &["nil", "+PONG"]).await;
@@ -27,7 +27,7 @@ async fn time_runs_out() {
 }
 
 #[tokio::test]
-async fn client_unblock_wakes_it() {
+async fn client_unblock_ends_the_wait() {
     let fixture = Fixture::open().await;
     let mut a = fixture.connect().await;
     a.check("CLIENT ID", &[":1"]).await;
@@ -38,7 +38,7 @@ async fn client_unblock_wakes_it() {
         ("CLIENT UNBLOCK 1 ERROR", "-UNBLOCKED client unblocked via CLIENT UNBLOCK"),
     ] {
         a.request("BLPOP l 0").await;
-        until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
+        wait_until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
         b.request("INFO clients").await;
         assert!(b.next_text().await.contains("blocked_clients:1\r\n"));
         b.check(request, &[":1"]).await;
@@ -48,34 +48,34 @@ async fn client_unblock_wakes_it() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_away_waits_no_more() {
+async fn disconnect_cancels_the_wait() {
     let fixture = Fixture::open().await;
     let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.request("BLPOP l 0").await;
-    until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
+    wait_until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
     drop(a);
-    until("the wait's end", || fixture.node.waits.load(Ordering::SeqCst) == 0).await;
+    wait_until("the wait's end", || fixture.node.waits.load(Ordering::SeqCst) == 0).await;
     b.check("RPUSH l x\nLLEN l", &[":1", ":1"]).await;
 }
 
 /// Waits until so many waits were confirmed, and so many abandoned.
 async fn until_settled(fixture: &Fixture, expected: (usize, usize)) {
-    until("a receipt's end", || fixture.node.receipts.due() == expected).await;
+    wait_until("a receipt's end", || fixture.node.receipts.queued() == expected).await;
 }
 
 #[tokio::test]
-async fn what_a_client_was_served_is_its_own_once_it_asks_for_more_or_says_nothing() {
+async fn pop_is_confirmed_by_next_request_or_timeout() {
     let fixture = Fixture::open().await;
     let mut a = fixture.connect().await;
     a.check("RPUSH l x y z\nBLPOP l 0", &[":3", "['l' 'x']"]).await;
     a.check("PING", &["+PONG"]).await;
-    assert_eq!(fixture.node.receipts.due(), (1, 0));
+    assert_eq!(fixture.node.receipts.queued(), (1, 0));
     a.check("BLPOP l 0\nBLPOP l 0", &["['l' 'y']", "['l' 'z']"]).await;
     until_settled(&fixture, (3, 0)).await;
 }
 
 #[tokio::test]
-async fn what_a_client_has_read_stays_its_own_when_it_ends() {
+async fn pop_read_before_disconnect_is_confirmed() {
     let fixture = Fixture::open().await;
     let mut a = fixture.connect().await;
     a.check("RPUSH l x\nBLPOP l 0", &[":1", "['l' 'x']"]).await;
@@ -84,19 +84,19 @@ async fn what_a_client_has_read_stays_its_own_when_it_ends() {
 }
 
 #[tokio::test]
-async fn what_a_client_has_not_read_when_it_ends_goes_back() {
+async fn pop_unread_at_disconnect_is_put_back() {
     let fixture = Fixture::open().await;
     let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.request("BLPOP l 0").await;
-    until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
+    wait_until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
     b.check("RPUSH l x", &[":1"]).await;
-    timeout(PATIENCE, a.stream.readable()).await.unwrap().unwrap();
+    timeout(TIMEOUT, a.stream.readable()).await.unwrap().unwrap();
     drop(a);
     until_settled(&fixture, (0, 1)).await;
 }
 
 #[tokio::test]
-async fn a_reply_that_is_too_large_for_the_port_takes_nothing() {
+async fn oversized_pop_is_put_back() {
     let fixture = Fixture::open_with(|config| config.output_max = bytesize::ByteSize(100)).await;
     let mut a = fixture.connect().await;
     a.check(&format!("RPUSH l {}\nBLPOP l 0", "x".repeat(200)), &[":1"]).await;
@@ -105,13 +105,13 @@ async fn a_reply_that_is_too_large_for_the_port_takes_nothing() {
 }
 
 #[tokio::test]
-async fn a_blocked_resp3_client_still_hears_messages() {
+async fn blocked_resp3_client_still_receives_messages() {
     let fixture = Fixture::open().await;
     let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.request("HELLO 3\nSUBSCRIBE c\nBLPOP l 0").await;
     assert!(a.next_text().await.starts_with('{'));
     assert_eq!(a.next_text().await, ">['subscribe' 'c' :1]");
-    until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
+    wait_until("a wait", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
     b.check("PUBLISH c x", &[":1"]).await;
     assert_eq!(a.next_text().await, ">['message' 'c' 'x']");
     b.check("RPUSH l y", &[":1"]).await;
@@ -127,7 +127,7 @@ async fn inside_multi_nothing_waits() {
 }
 
 #[tokio::test]
-async fn a_request_brings_its_reply_or_a_code_that_tells_why_there_is_none() {
+async fn request_returns_reply_or_error_code() {
     let fixture = Fixture::open().await;
     let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check("QUORATE.REQUEST jobs hi 1000", &["-NORESPONDERS no responders"]).await;
@@ -166,5 +166,5 @@ async fn a_request_brings_its_reply_or_a_code_that_tells_why_there_is_none() {
     a.request("QUORATE.REQUEST jobs hi 60000").await;
     let _held = responder.next().await;
     drop(a);
-    until("the request's end", || fixture.node.pubsub.request_counts().0 == 0).await;
+    wait_until("the request's end", || fixture.node.pubsub.request_counts().0 == 0).await;
 }

@@ -65,7 +65,7 @@ async fn small_commands_answer_as_redis_does() {
 }
 
 #[tokio::test]
-async fn client_tells_of_and_changes_the_connection() {
+async fn client_subcommands_read_and_change_connection_state() {
     let fixture = Fixture::open().await;
     let mut client = fixture.connect().await;
     let bad_name = "-ERR Client names cannot contain spaces, newlines or special characters.";
@@ -137,13 +137,13 @@ async fn a_port_that_closes_ends_its_connections() {
     let mut client = fixture.connect().await;
     client.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     let address = fixture.server.address();
-    timeout(PATIENCE, fixture.server.shutdown()).await.unwrap();
+    timeout(TIMEOUT, fixture.server.shutdown()).await.unwrap();
     assert_eq!(client.next_text().await, "closed");
     assert!(TcpStream::connect(address).await.is_err());
 }
 
 #[tokio::test]
-async fn counters_of_info_grow_and_go_back() {
+async fn info_counters_grow_and_reset() {
     let fixture = Fixture::open().await;
     let mut client = fixture.connect().await;
     client.check("PING\nPING", &["+PONG", "+PONG"]).await;
@@ -156,7 +156,7 @@ async fn counters_of_info_grow_and_go_back() {
 }
 
 #[tokio::test]
-async fn info_tells_what_is_measured_and_nothing_else() {
+async fn info_reports_only_measured_fields() {
     let fixture = Fixture::open().await;
     let mut client = fixture.connect().await;
     client.check("SET a 1\nSET b 2 EX 100\nSELECT 3\nSET c 3", &["+OK"; 4]).await;
@@ -205,16 +205,16 @@ async fn info_counts_calls_errors_and_bytes() {
 }
 
 #[tokio::test]
-async fn info_tells_how_many_commands_come_a_second() {
+async fn info_reports_ops_per_second() {
     let fixture = Fixture::open().await;
     let mut client = fixture.connect().await;
-    let begun = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     loop {
         client.check("PING\nPING", &["+PONG", "+PONG"]).await;
         client.request("INFO stats").await;
         if !client.next_text().await.contains("instantaneous_ops_per_sec:0\r\n") {
             break;
         }
-        assert!(begun.elapsed() < PATIENCE, "commands come, and none are told of");
+        assert!(started.elapsed() < TIMEOUT, "commands come, and none are told of");
     }
 }

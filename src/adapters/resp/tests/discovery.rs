@@ -16,9 +16,9 @@ use crate::node::RedisEndpoint as Serving;
 #[derive(Default)]
 pub(super) struct FakeFleet {
     endpoints: watch::Sender<Vec<Serving>>,
-    told: watch::Sender<Option<SocketAddr>>,
+    advertised: watch::Sender<Option<SocketAddr>>,
     /// The ports that the port's task has heard of.
-    heard: Mutex<Vec<Serving>>,
+    observed: Mutex<Vec<Serving>>,
 }
 
 #[async_trait]
@@ -27,12 +27,12 @@ impl Discovery for FakeNode {
         IpAddr::from([127, 0, 0, 1])
     }
 
-    fn silence_max(&self) -> Duration {
+    fn session_timeout(&self) -> Duration {
         Duration::from_secs(2)
     }
 
     async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
-        self.discovery.told.send_replace(address);
+        self.discovery.advertised.send_replace(address);
     }
 
     async fn all_redis_endpoints(&self) -> Vec<Serving> {
@@ -40,11 +40,11 @@ impl Discovery for FakeNode {
     }
 
     async fn redis_endpoints_other_than(&self, known: &[Serving]) -> Vec<Serving> {
-        *self.discovery.heard.lock() = known.to_vec();
+        *self.discovery.observed.lock() = known.to_vec();
         let mut endpoints = self.discovery.endpoints.subscribe();
         // The sender lives in the node.
-        let found = endpoints.wait_for(|endpoints| endpoints != known).await;
-        found.map(|endpoints| endpoints.clone()).unwrap_or_default()
+        let changed = endpoints.wait_for(|endpoints| endpoints != known).await;
+        changed.map(|endpoints| endpoints.clone()).unwrap_or_default()
     }
 
     fn announce(&self, channel: &[u8], payload: Bytes) {
@@ -52,19 +52,19 @@ impl Discovery for FakeNode {
     }
 }
 
-fn serving(number: u64, address: SocketAddr) -> Serving {
+fn endpoint(number: u64, address: SocketAddr) -> Serving {
     let cluster = SocketAddr::from(([127, 0, 0, 1], 7400));
     Serving { node: NodeId::from_random(number), is_own: number == 0xa1, address, cluster }
 }
 
 /// The n-th node's address, at which nothing answers: no server uses port 1.
-fn silent(number: u8) -> SocketAddr {
+fn dead_address(number: u8) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, number], 1))
 }
 
 impl Fixture {
-    fn own(&self) -> Serving {
-        serving(0xa1, self.server.address())
+    fn own_endpoint(&self) -> Serving {
+        endpoint(0xa1, self.server.address())
     }
 
     fn set_fleet(&self, endpoints: &[Serving]) {
@@ -72,18 +72,18 @@ impl Fixture {
     }
 }
 
-const ID: &str = "000000000000000000000000000";
+const ID_PADDING: &str = "000000000000000000000000000";
 
 #[tokio::test]
 async fn sentinel_replies_have_the_shape_of_redis() {
     let (fixture, other) = (Fixture::open().await, Fixture::open().await);
     let port = fixture.server.address().port();
     let other_port = other.server.address().port();
-    fixture.set_fleet(&[fixture.own(), serving(0xb2, other.server.address())]);
+    fixture.set_fleet(&[fixture.own_endpoint(), endpoint(0xb2, other.server.address())]);
     let mut client = fixture.connect().await;
     let node = |name: &str, port, id: &str, flags| {
         format!(
-            "'name' '{name}' 'ip' '127.0.0.1' 'port' '{port}' 'runid' '{ID}{id}' 'flags' '{flags}' \
+            "'name' '{name}' 'ip' '127.0.0.1' 'port' '{port}' 'runid' '{ID_PADDING}{id}' 'flags' '{flags}' \
              'link-pending-commands' '0' 'link-refcount' '1' 'last-ping-sent' '0' 'last-ok-ping-reply' '0' \
              'last-ping-reply' '0' 'down-after-milliseconds' '2000'"
         )
@@ -102,7 +102,7 @@ async fn sentinel_replies_have_the_shape_of_redis() {
     );
     let sentinel = format!(
         "[[{} 'last-hello-message' '0' 'voted-leader' '?' 'voted-leader-epoch' '0']]",
-        node(&format!("{ID}00000000000b2"), other_port, "00000000000b2", "sentinel")
+        node(&format!("{ID_PADDING}00000000000b2"), other_port, "00000000000b2", "sentinel")
     );
     for (request, reply) in [
         ("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster", &*format!("['127.0.0.1' '{port}']")),
@@ -115,7 +115,7 @@ async fn sentinel_replies_have_the_shape_of_redis() {
             "SENTINEL CKQUORUM mymaster",
             "+OK 2 usable Sentinels. Quorum and failover authorization can be reached",
         ),
-        ("SENTINEL MYID", &*format!("'{ID}00000000000a1'")),
+        ("SENTINEL MYID", &*format!("'{ID_PADDING}00000000000a1'")),
         ("SENTINEL FOO", "-ERR unknown subcommand 'FOO'. Try SENTINEL HELP."),
         ("SENTINEL", "-ERR wrong number of arguments for 'sentinel' command"),
         (
@@ -136,9 +136,9 @@ async fn sentinel_replies_have_the_shape_of_redis() {
 }
 
 #[tokio::test]
-async fn any_name_is_that_of_the_master_unless_one_is_configured() {
+async fn any_master_name_is_accepted_unless_one_is_configured() {
     let fixture = Fixture::open().await;
-    fixture.set_fleet(&[fixture.own()]);
+    fixture.set_fleet(&[fixture.own_endpoint()]);
     let address = format!("['127.0.0.1' '{}']", fixture.server.address().port());
     let mut client = fixture.connect().await;
     client.check("SENTINEL GET-MASTER-ADDR-BY-NAME game", &[&address]).await;
@@ -147,7 +147,7 @@ async fn any_name_is_that_of_the_master_unless_one_is_configured() {
     assert!(masters.contains("'name' 'game' ") && masters.contains("'name' 'mymaster' "));
 
     let fixture = Fixture::open_with(|config| config.master_name = Some("game".to_owned())).await;
-    fixture.set_fleet(&[fixture.own()]);
+    fixture.set_fleet(&[fixture.own_endpoint()]);
     let address = format!("['127.0.0.1' '{}']", fixture.server.address().port());
     let mut client = fixture.connect().await;
     let unknown = "-ERR No such master with that name";
@@ -167,17 +167,25 @@ async fn any_name_is_that_of_the_master_unless_one_is_configured() {
 async fn a_node_that_does_not_answer_is_not_named() {
     let (fixture, other) = (Fixture::open().await, Fixture::open().await);
     let mut client = fixture.connect().await;
-    let ask = "SENTINEL GET-MASTER-ADDR-BY-NAME m";
+    let query = "SENTINEL GET-MASTER-ADDR-BY-NAME m";
     let address =
         |fixture: &Fixture| format!("['127.0.0.1' '{}']", fixture.server.address().port());
-    fixture.set_fleet(&[serving(1, silent(1)), serving(2, other.server.address()), fixture.own()]);
-    client.check(ask, &[&address(&other)]).await;
-    fixture.set_fleet(&[serving(1, silent(1)), serving(2, silent(2)), fixture.own()]);
-    client.check(ask, &[&address(&fixture)]).await;
+    fixture.set_fleet(&[
+        endpoint(1, dead_address(1)),
+        endpoint(2, other.server.address()),
+        fixture.own_endpoint(),
+    ]);
+    client.check(query, &[&address(&other)]).await;
+    fixture.set_fleet(&[
+        endpoint(1, dead_address(1)),
+        endpoint(2, dead_address(2)),
+        fixture.own_endpoint(),
+    ]);
+    client.check(query, &[&address(&fixture)]).await;
     // Without a majority, and while it leaves with no other node left.
-    for endpoints in [&[][..], &[serving(1, silent(1))]] {
+    for endpoints in [&[][..], &[endpoint(1, dead_address(1))]] {
         fixture.set_fleet(endpoints);
-        client.check(ask, &["nil"]).await;
+        client.check(query, &["nil"]).await;
         client.check("SENTINEL MASTERS", &["[]"]).await;
         client.request("SENTINEL CKQUORUM m").await;
         assert!(client.next_text().await.starts_with("-NOQUORUM 0 usable Sentinels. "));
@@ -189,38 +197,40 @@ async fn a_master_that_has_just_died_is_not_named_again() {
     let fixture = Fixture::open().await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    fixture.set_fleet(&[serving(0xb2, address), fixture.own()]);
+    fixture.set_fleet(&[endpoint(0xb2, address), fixture.own_endpoint()]);
     let mut client = fixture.connect().await;
-    let question = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
-    let named = |address: SocketAddr| format!("['127.0.0.1' '{}']", address.port());
-    client.check(question, &[&named(address)]).await;
+    let query = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+    let reply_for = |address: SocketAddr| format!("['127.0.0.1' '{}']", address.port());
+    client.check(query, &[&reply_for(address)]).await;
     drop(listener);
-    client.check(question, &[&named(fixture.server.address())]).await;
+    client.check(query, &[&reply_for(fixture.server.address())]).await;
 }
 
 #[tokio::test]
-async fn a_new_master_is_told_to_the_listeners_of_this_node() {
+async fn master_change_is_published_to_local_subscribers() {
     let fixture = Fixture::open().await;
-    let own = fixture.server.address();
-    until("the port is told", || *fixture.node.discovery.told.borrow() == Some(own)).await;
+    let address = fixture.server.address();
+    wait_until("the port is told", || *fixture.node.discovery.advertised.borrow() == Some(address))
+        .await;
     let mut client = fixture.connect().await;
-    let fleet = [serving(1, silent(1)), serving(2, silent(2)), fixture.own()];
+    let fleet =
+        [endpoint(1, dead_address(1)), endpoint(2, dead_address(2)), fixture.own_endpoint()];
     fixture.set_fleet(&fleet);
-    until("the fleet is known", || *fixture.node.discovery.heard.lock() == fleet).await;
+    wait_until("the fleet is known", || *fixture.node.discovery.observed.lock() == fleet).await;
     client.check("SENTINEL MASTER game", &[]).await;
     client.next_text().await;
     client.check("SUBSCRIBE +switch-master", &["['subscribe' '+switch-master' :1]"]).await;
     // That another one is gone is no news.
-    fixture.set_fleet(&[serving(1, silent(1)), fixture.own()]);
-    fixture.set_fleet(&[fixture.own()]);
+    fixture.set_fleet(&[endpoint(1, dead_address(1)), fixture.own_endpoint()]);
+    fixture.set_fleet(&[fixture.own_endpoint()]);
     for name in ["game", "mymaster"] {
-        let news = format!("{name} 127.0.0.1 1 127.0.0.1 {}", own.port());
-        assert_eq!(client.next_text().await, format!("['message' '+switch-master' '{news}']"));
+        let payload = format!("{name} 127.0.0.1 1 127.0.0.1 {}", address.port());
+        assert_eq!(client.next_text().await, format!("['message' '+switch-master' '{payload}']"));
     }
     client.check_quiet().await;
     let Fixture { server, node } = fixture;
     server.shutdown().await;
-    assert_eq!(*node.discovery.told.borrow(), None);
+    assert_eq!(*node.discovery.advertised.borrow(), None);
 }
 
 #[tokio::test]
@@ -233,12 +243,20 @@ async fn cluster_replies_have_the_shape_of_redis() {
     let listeners = ips.map(|ip| std::net::TcpListener::bind((ip, 0)).unwrap());
     let [ip2, ip3] = ips;
     let [second, third] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
-    let dead = serving(0xd4, silent(4));
-    fixture.set_fleet(&[fixture.own(), dead, serving(0xb2, second), serving(0xc3, third)]);
+    let dead = endpoint(0xd4, dead_address(4));
+    fixture.set_fleet(&[
+        fixture.own_endpoint(),
+        dead,
+        endpoint(0xb2, second),
+        endpoint(0xc3, third),
+    ]);
     let (second, third) = (second.port(), third.port());
     let mut client = fixture.connect().await;
-    let (a, b, c) =
-        (format!("{ID}00000000000a1"), format!("{ID}00000000000b2"), format!("{ID}00000000000c3"));
+    let (a, b, c) = (
+        format!("{ID_PADDING}00000000000a1"),
+        format!("{ID_PADDING}00000000000b2"),
+        format!("{ID_PADDING}00000000000c3"),
+    );
     let slots = format!(
         "[[:0 :5460 ['127.0.0.1' :{port} '{a}' []]] [:5461 :10921 ['{ip2}' :{second} '{b}' []]] \
          [:10922 :16383 ['{ip3}' :{third} '{c}' []]]]"
@@ -300,16 +318,16 @@ async fn the_replies_of_all_masters_add_up_to_each_key_and_subscriber_once() {
     }
     // The slots of these keys are 3300, 7365, 15495 and, twice, 12182.
     let shares = [vec!["b"], vec!["c"], vec!["a", "foo", "{foo}x"]];
-    for (place, (fixture, keys)) in endpoints.iter().zip(shares).enumerate() {
+    for (index, (fixture, keys)) in endpoints.iter().zip(shares).enumerate() {
         let member = |(at, fixture): (usize, &Fixture)| Serving {
-            is_own: at == place,
-            ..serving(at as u64, fixture.server.address())
+            is_own: at == index,
+            ..endpoint(at as u64, fixture.server.address())
         };
         let mut fleet: Vec<_> = endpoints.iter().enumerate().map(member).collect();
         // CLUSTER SLOTS gives no slot to a node that does not answer.
-        fleet.insert(1, serving(9, silent(1)));
+        fleet.insert(1, endpoint(9, dead_address(1)));
         fixture.set_fleet(&fleet);
-        until("the fleet is known", || *fixture.node.discovery.heard.lock() == fleet).await;
+        wait_until("the fleet is known", || *fixture.node.discovery.observed.lock() == fleet).await;
         let (mut client, mut listener) = (fixture.connect().await, fixture.connect().await);
         client.check("MSET a 1 b 1 c 1 foo 1 {foo}x 1", &["+OK"]).await;
         let size = format!(":{}", keys.len());
@@ -318,16 +336,16 @@ async fn the_replies_of_all_masters_add_up_to_each_key_and_subscriber_once() {
         for request in ["KEYS *", "SCAN 0 COUNT 100"] {
             client.request(request).await;
             let reply = client.next_text().await;
-            let mut found: Vec<_> =
+            let mut actual: Vec<_> =
                 reply.split('\'').skip(1).step_by(2).filter(|it| *it != "0").collect();
-            found.sort_unstable();
-            assert_eq!(found, keys, "{request}");
+            actual.sort_unstable();
+            assert_eq!(actual, keys, "{request}");
         }
-        let [b, c, a] = [0, 1, 2].map(|owner| u8::from(owner == place));
+        let [b, c, a] = [0, 1, 2].map(|owner| u8::from(owner == index));
         let all = format!("[{size} [{}] '1']", if c == 1 { "'c'" } else { "" });
         let replies = ["+OK", "+QUEUED", "+QUEUED", "+QUEUED", &all];
         client.check("MULTI\nDBSIZE\nKEYS c\nGET c\nEXEC", &replies).await;
-        let info = format!("'# Keyspace\r\ndb0:keys={},expires=0\r\n'", [2, 2, 1][place]);
+        let info = format!("'# Keyspace\r\ndb0:keys={},expires=0\r\n'", [2, 2, 1][index]);
         client.check("INFO keyspace", &[&info]).await;
 
         listener.request("SUBSCRIBE a\nSSUBSCRIBE c\nPSUBSCRIBE p*").await;

@@ -103,7 +103,7 @@ async fn hello_changes_nothing_when_it_fails() {
 }
 
 #[tokio::test]
-async fn who_does_not_know_the_password_does_nothing() {
+async fn unauthenticated_commands_are_refused() {
     let password = Some(Password::new("open sesame".replace(' ', "-")));
     let fixture = Fixture::open_with(|config| config.password = password).await;
     let mut client = fixture.connect().await;
@@ -143,7 +143,7 @@ async fn who_does_not_know_the_password_does_nothing() {
 }
 
 #[tokio::test]
-async fn auth_without_a_password_to_know() {
+async fn auth_without_a_configured_password() {
     let fixture = Fixture::open().await;
     let mut client = fixture.connect().await;
     client.request("AUTH x").await;
@@ -154,7 +154,7 @@ async fn auth_without_a_password_to_know() {
 }
 
 #[tokio::test]
-async fn the_port_does_not_open_where_it_should_not() {
+async fn bind_rejects_unsafe_or_invalid_config() {
     let bind = |config: Config| {
         Server::bind_backend(FakeNode::new(Patterns::default()), None, config, Access::default())
     };
@@ -165,8 +165,8 @@ async fn the_port_does_not_open_where_it_should_not() {
     assert!(bind(with_password).await.is_ok());
 
     let fixture = Fixture::open().await;
-    let taken = Config { listen: fixture.server.address(), ..Config::default() };
-    let error = bind(taken).await.unwrap_err();
+    let in_use = Config { listen: fixture.server.address(), ..Config::default() };
+    let error = bind(in_use).await.unwrap_err();
     assert!(error.to_string().contains(&fixture.server.address().to_string()), "{error}");
 
     let folder = tempfile::tempdir().unwrap();

@@ -5,7 +5,7 @@ use bytesize::ByteSize;
 use super::*;
 
 #[tokio::test]
-async fn what_is_no_request_is_answered_once_and_ends() {
+async fn protocol_error_closes_the_connection() {
     let fixture = Fixture::open().await;
     for (input, reply) in [
         ("*1\r\nfoo\r\n", "expected '$', got 'f'"),
@@ -33,7 +33,7 @@ async fn what_is_no_request_is_answered_once_and_ends() {
 }
 
 #[tokio::test]
-async fn one_client_too_many_is_told_so() {
+async fn client_over_the_limit_gets_an_error() {
     let fixture = Fixture::open_with(|config| config.clients_max = 2).await;
     let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check("PING", &["+PONG"]).await;
@@ -58,7 +58,7 @@ async fn a_client_that_reads_late_gets_everything() {
     let mut left = 2_000 * (100_000 + "$100000\r\n\r\n".len());
     let mut buffer = vec![0; 1 << 20];
     while left > 0 {
-        let count = timeout(PATIENCE, reader.read(&mut buffer)).await.unwrap().unwrap();
+        let count = timeout(TIMEOUT, reader.read(&mut buffer)).await.unwrap().unwrap();
         assert!(count > 0, "{left} bytes are missing");
         left -= count;
     }
@@ -93,7 +93,7 @@ async fn a_reply_above_the_limit_is_an_error_in_its_place() {
 }
 
 #[tokio::test]
-async fn more_words_than_the_port_takes_in_one_go_are_refused() {
+async fn port_command_with_too_many_words_is_refused() {
     let fixture = Fixture::open().await;
     let mut client = fixture.connect().await;
     let refused = "-ERR 'config|get' with 5002 words exceeds limit of 4096";
@@ -103,7 +103,7 @@ async fn more_words_than_the_port_takes_in_one_go_are_refused() {
 }
 
 #[tokio::test]
-async fn a_subscriber_that_never_reads_is_cut() {
+async fn subscriber_that_never_reads_is_disconnected() {
     let fixture = Fixture::open_with(|config| {
         config.output_pubsub_hard_max = ByteSize::mib(1);
     })
@@ -129,7 +129,7 @@ async fn a_subscriber_that_never_reads_is_cut() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_client_is_cut_and_a_listening_one_is_not() {
+async fn idle_timeout_spares_subscribers() {
     let idle = Duration::from_secs(5);
     let fixture = Fixture::open_with(|config| config.timeout_idle = idle).await;
     let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
@@ -146,7 +146,7 @@ async fn a_client_that_disconnects_leaves_nothing_behind() {
     a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     drop(a);
     let mut b = fixture.connect().await;
-    until("one connection", || {
+    wait_until("one connection", || {
         let count = fixture.node.pubsub.publish(Kind::Channel, b"c", Bytes::new(), false);
         futures_util::FutureExt::now_or_never(count.unwrap()) == Some(0)
     })
@@ -159,13 +159,14 @@ async fn a_client_that_disconnects_leaves_nothing_behind() {
 /// The kernel shows of each socket which timer runs: 02 is that of keep-alive, with its time in ticks of 10 ms.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn the_kernel_asks_every_client_whether_it_is_there() {
+async fn keepalive_covers_every_client() {
     fn timer(fixture: SocketAddr, client: SocketAddr) -> Option<(String, u64)> {
         let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
         let ends = [fixture.port(), client.port()].map(|port| format!(":{port:04X}"));
         let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        let mut own = rows.filter(|row| row[1].ends_with(&ends[0]) && row[2].ends_with(&ends[1]));
-        let (kind, ticks) = own.next()?[5].split_once(':').unwrap();
+        let mut matching =
+            rows.filter(|row| row[1].ends_with(&ends[0]) && row[2].ends_with(&ends[1]));
+        let (kind, ticks) = matching.next()?[5].split_once(':').unwrap();
         Some((kind.to_owned(), u64::from_str_radix(ticks, 16).unwrap()))
     }
     for (seconds, ticks) in [(120, Some(12_000)), (0, None)] {
@@ -177,10 +178,10 @@ async fn the_kernel_asks_every_client_whether_it_is_there() {
         clients[0].check("CONFIG GET tcp-keepalive", &[&setting]).await;
         clients[1].check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
         clients[2].request("BLPOP list 0").await;
-        until("a blocked client", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
+        wait_until("a blocked client", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
         for client in &clients {
             let address = client.stream.local_addr().unwrap();
-            until("the timer that is set", || {
+            wait_until("the timer that is set", || {
                 let Some((kind, left)) = timer(fixture.server.address(), address) else {
                     return false;
                 };

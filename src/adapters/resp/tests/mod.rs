@@ -4,19 +4,19 @@
 //! No test sleeps, and every wait has a deadline.
 
 mod access;
+mod admin;
 mod binding;
 mod blocking;
 mod commands;
 mod discovery;
+mod fairness;
 mod handshakes;
 mod limits;
 mod saving;
-mod slow;
+mod slow_subscribers;
 mod subscriptions;
 mod transactions;
-mod turns;
 mod users;
-mod watching;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use super::accounts::Accounts;
-use super::backend::{Backend, Facts};
+use super::backend::{Backend, NodeInfo};
 use super::{Access, Config, Server};
 use crate::command::entry::Binding;
 use crate::command::users::{Caller, UsersFile};
@@ -52,7 +52,7 @@ use crate::resp::{Value, decode_value};
 use crate::time::{Clock, Timestamp};
 
 /// How long anything may take on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node that is alone.
 struct FakeNode {
@@ -219,15 +219,20 @@ impl Backend for FakeNode {
     }
 
     async fn rdb_file(&self, _: bool) -> Result<tokio::sync::mpsc::Receiver<Bytes>, node::Error> {
-        let (snapshot, (outbox, pieces)) = (self.snapshot(), tokio::sync::mpsc::channel(1));
+        let (snapshot, (outbox, chunks)) = (self.snapshot(), tokio::sync::mpsc::channel(1));
         tokio::task::spawn_blocking(move || {
             snapshot.redis_file().all(|it| outbox.blocking_send(it).is_ok())
         });
-        Ok(pieces)
+        Ok(chunks)
     }
 
-    fn facts(&self) -> Facts {
-        Facts { node_id: "00000000000a1".to_owned(), voters: 1, applied: 5, ..Facts::default() }
+    fn node_info(&self) -> NodeInfo {
+        NodeInfo {
+            node_id: "00000000000a1".to_owned(),
+            voters: 1,
+            applied: 5,
+            ..NodeInfo::default()
+        }
     }
 }
 
@@ -266,14 +271,14 @@ impl Accounts for FakeNode {
         operation: Operation,
         mut interrupt: BoxFuture<'static, Interrupt>,
     ) -> Result<(Reply, Option<Receipt>), node::Error> {
-        struct Count<'a>(&'a AtomicUsize);
-        impl Drop for Count<'_> {
+        struct WaitGuard<'a>(&'a AtomicUsize);
+        impl Drop for WaitGuard<'_> {
             fn drop(&mut self) {
                 self.0.fetch_sub(1, Ordering::SeqCst);
             }
         }
         self.waits.fetch_add(1, Ordering::SeqCst);
-        let _count = Count(&self.waits);
+        let _guard = WaitGuard(&self.waits);
         let request = Request::One(operation);
         loop {
             let changed = self.changed.notified();
@@ -338,7 +343,7 @@ struct Client {
 
 impl Client {
     async fn send(&mut self, bytes: impl AsRef<[u8]>) {
-        timeout(PATIENCE, self.stream.write_all(bytes.as_ref())).await.unwrap().unwrap();
+        timeout(TIMEOUT, self.stream.write_all(bytes.as_ref())).await.unwrap().unwrap();
     }
 
     /// Sends each line as a request, its words split at spaces; all in one write.
@@ -360,7 +365,7 @@ impl Client {
             if let Some(value) = decode_value(&mut self.input).unwrap() {
                 return Some(value);
             }
-            let read = timeout(PATIENCE, self.stream.read_buf(&mut self.input)).await;
+            let read = timeout(TIMEOUT, self.stream.read_buf(&mut self.input)).await;
             match read.expect("a reply in time") {
                 Ok(1..) => {}
                 Ok(0) | Err(_) => return None,
@@ -379,12 +384,12 @@ impl Client {
         request: &'a str,
         replies: &'a [&'a str],
     ) -> impl Future<Output = ()> + 'a {
-        let place = std::panic::Location::caller();
+        let location = std::panic::Location::caller();
         async move {
             self.request(request).await;
             for expected in replies {
-                let found = self.next_text().await;
-                assert_eq!(found, *expected, "{request}, at {place}");
+                let actual = self.next_text().await;
+                assert_eq!(actual, *expected, "{request}, at {location}");
             }
         }
     }
@@ -392,11 +397,11 @@ impl Client {
     /// Tells that nothing arrives that was not asked for: the next thing to come is the answer to this question.
     #[track_caller]
     fn check_quiet(&mut self) -> impl Future<Output = ()> + '_ {
-        let place = std::panic::Location::caller();
+        let location = std::panic::Location::caller();
         async move {
             self.request("PING quiet").await;
-            let found = self.next_text().await;
-            assert!(found == "'quiet'" || found == "['pong' 'quiet']", "{found}, at {place}");
+            let actual = self.next_text().await;
+            assert!(actual == "'quiet'" || actual == "['pong' 'quiet']", "{actual}, at {location}");
         }
     }
 }
@@ -426,11 +431,11 @@ fn text(value: &Value) -> String {
 }
 
 /// Waits until `holds`.
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let waiting = async {
-        while !holds() {
+        while !condition() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("{what} does not come about"));
+    timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("{what} does not come about"));
 }

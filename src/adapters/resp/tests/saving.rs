@@ -6,7 +6,7 @@ use crate::rdb::FileReader;
 
 const BUSY: &str = "-ERR Background save already in progress";
 
-fn keys(file: &[u8]) -> usize {
+fn key_count(file: &[u8]) -> usize {
     let mut reader = FileReader::new(file).unwrap();
     std::iter::from_fn(|| reader.next_key().unwrap()).count()
 }
@@ -24,10 +24,10 @@ async fn a_saved_file_has_the_earlier_writes_and_no_client_chooses_its_path() {
     let (fixture, path) = (saving_in(folder.path()).await, folder.path().join("dump.rdb"));
     let mut client = fixture.connect().await;
     client.check("SET a 1\nSAVE\nLASTSAVE", &["+OK", "+OK", ":7"]).await;
-    assert_eq!(keys(&std::fs::read(&path).unwrap()), 1);
+    assert_eq!(key_count(&std::fs::read(&path).unwrap()), 1);
     client.check("SET b 1\nBGSAVE", &["+OK", "+Background saving started"]).await;
-    until("the second save", || fixture.node.dumps().report().saves == 2).await;
-    assert_eq!(keys(&std::fs::read(&path).unwrap()), 2);
+    wait_until("the second save", || fixture.node.dumps().status().saves == 2).await;
+    assert_eq!(key_count(&std::fs::read(&path).unwrap()), 2);
     for name in ["dir", "dbfilename"] {
         client.request(&format!("CONFIG SET {name} x")).await;
         assert!(client.next_text().await.ends_with("can't set protected config"));
@@ -49,7 +49,7 @@ async fn a_save_that_fails_names_the_file() {
 }
 
 #[tokio::test]
-async fn sync_gives_a_file_only_to_a_client_that_wants_no_more() {
+async fn sync_requires_rdb_only() {
     let fixture = Fixture::open().await;
     let mut client = fixture.connect().await;
     client.check("SET a 1\nREPLCONF listening-port 1 capa eof", &["+OK", "+OK"]).await;
@@ -60,15 +60,15 @@ async fn sync_gives_a_file_only_to_a_client_that_wants_no_more() {
     client.check("REPLCONF rdb-only 1", &["+OK"]).await;
     client.request("SYNC").await;
     let mut all = Vec::new();
-    timeout(PATIENCE, client.stream.read_to_end(&mut all)).await.unwrap().unwrap();
+    timeout(TIMEOUT, client.stream.read_to_end(&mut all)).await.unwrap().unwrap();
     let (delimiter, rest) = all.strip_prefix(b"$EOF:").unwrap().split_at(40);
-    assert_eq!(keys(rest[2..].strip_suffix(delimiter).unwrap()), 1);
+    assert_eq!(key_count(rest[2..].strip_suffix(delimiter).unwrap()), 1);
 }
 
 #[tokio::test]
-async fn a_reader_that_stands_still_holds_up_nobody_and_is_cut_off() {
-    for is_patient in [true, false] {
-        let limit = if is_patient { PATIENCE * 10 } else { Duration::from_millis(50) };
+async fn stalled_sync_blocks_no_writes_and_times_out() {
+    for has_long_timeout in [true, false] {
+        let limit = if has_long_timeout { TIMEOUT * 10 } else { Duration::from_millis(50) };
         let fixture = Fixture::open_with(|config| config.timeout_write = limit).await;
         let (mut reader, mut other) = (fixture.connect().await, fixture.connect().await);
         for key in 0..64 {
@@ -76,13 +76,15 @@ async fn a_reader_that_stands_still_holds_up_nobody_and_is_cut_off() {
         }
         reader.request("REPLCONF capa eof rdb-only 1\nSYNC").await;
         let mut begin = [0; 10];
-        timeout(PATIENCE, reader.stream.read_exact(&mut begin)).await.unwrap().unwrap();
+        timeout(TIMEOUT, reader.stream.read_exact(&mut begin)).await.unwrap().unwrap();
         assert_eq!(&begin, b"+OK\r\n$EOF:");
-        if is_patient {
+        if has_long_timeout {
             other.check("SET a 1\nSAVE\nBGSAVE", &["+OK", BUSY, BUSY]).await;
             drop(reader);
         }
-        until("the end of the transfer", || fixture.node.dumps().report().busy_since.is_none())
-            .await;
+        wait_until("the end of the transfer", || {
+            fixture.node.dumps().status().busy_since.is_none()
+        })
+        .await;
     }
 }

@@ -6,7 +6,7 @@
 use super::*;
 
 #[tokio::test]
-async fn resp2_subscriber_hears_and_may_do_little_else() {
+async fn resp2_subscriber_mode_restricts_commands() {
     let fixture = Fixture::open().await;
     let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check("SUBSCRIBE a b", &["['subscribe' 'a' :1]", "['subscribe' 'b' :2]"]).await;
@@ -39,7 +39,7 @@ async fn resp2_subscriber_hears_and_may_do_little_else() {
 }
 
 #[tokio::test]
-async fn sharded_channels_are_a_space_of_their_own() {
+async fn sharded_channels_are_a_separate_namespace() {
     let fixture = Fixture::open().await;
     let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check(
@@ -72,7 +72,7 @@ async fn sharded_channels_are_a_space_of_their_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_subscription_has_ended_for_all_when_its_client_knows_it() {
+async fn unsubscribe_takes_effect_before_its_confirmation() {
     let fixture = Fixture::open().await;
     let mut b = fixture.connect().await;
     for _ in 0..300 {
@@ -92,7 +92,7 @@ async fn a_subscription_has_ended_for_all_when_its_client_knows_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn what_was_published_before_a_request_stands_before_its_reply() {
+async fn earlier_messages_precede_a_reply() {
     let fixture = Fixture::open().await;
     let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     let message = "['message' 'c' 'x']";
@@ -106,7 +106,7 @@ async fn what_was_published_before_a_request_stands_before_its_reply() {
 }
 
 #[tokio::test]
-async fn resp3_pushes_follow_the_reply_and_never_stand_in_exec() {
+async fn resp3_pushes_follow_the_reply_and_never_split_exec() {
     let fixture = Fixture::open().await;
     let mut a = fixture.connect().await;
     a.request("HELLO 3\nSUBSCRIBE c\nPSUBSCRIBE c*").await;

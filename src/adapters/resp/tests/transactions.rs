@@ -16,7 +16,7 @@ async fn a_pipeline_is_one_batch_and_sees_its_own_writes() {
 }
 
 #[tokio::test]
-async fn a_pipeline_arrives_in_any_pieces() {
+async fn pipeline_may_be_split_at_any_byte() {
     let fixture = Fixture::open().await;
     let input = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$3\r\nval\r\nGET k\r\n*1\r\n$5\r\nMULTI\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n\
                   EXEC\r\n*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\nGET k\r\n";
@@ -33,7 +33,7 @@ async fn a_pipeline_arrives_in_any_pieces() {
 }
 
 #[tokio::test]
-async fn a_long_pipeline_is_bounded_batches_in_order() {
+async fn long_pipeline_runs_in_bounded_ordered_batches() {
     let fixture = Fixture::open_with(|config| config.pipeline_requests_max = 100).await;
     let mut client = fixture.connect().await;
     let lines = vec!["INCR n"; 1_050].join("\n");
@@ -45,7 +45,7 @@ async fn a_long_pipeline_is_bounded_batches_in_order() {
 }
 
 #[tokio::test]
-async fn select_counts_for_what_follows_it() {
+async fn select_applies_to_later_commands() {
     let fixture = Fixture::open().await;
     let mut client = fixture.connect().await;
     let request = "SET k zero\nSELECT 1\nGET k\nSET k one\nSELECT 0\nGET k\nSELECT 16\nGET k";
@@ -94,7 +94,7 @@ async fn a_refused_command_makes_exec_fail() {
 }
 
 #[tokio::test]
-async fn watched_keys_decide_over_exec() {
+async fn exec_aborts_if_a_watched_key_changed() {
     let fixture = Fixture::open().await;
     let (mut client, mut other) = (fixture.connect().await, fixture.connect().await);
     client.check("SET a 1\nWATCH a", &["+OK", "+OK"]).await;
@@ -120,7 +120,7 @@ async fn watched_keys_decide_over_exec() {
 }
 
 #[tokio::test]
-async fn a_transaction_has_limits_with_both_numbers() {
+async fn transaction_limit_error_names_size_and_limit() {
     let fixture = Fixture::open_with(|config| config.transaction_requests_max = 2).await;
     let mut client = fixture.connect().await;
     let full =
@@ -132,15 +132,15 @@ async fn a_transaction_has_limits_with_both_numbers() {
 }
 
 #[tokio::test]
-async fn what_the_node_says_instead_of_an_answer_is_told() {
+async fn node_errors_reach_the_client() {
     let fixture = Fixture::open().await;
     let mut client = fixture.connect().await;
     let refusal = node::Error::TryAgain;
     *fixture.node.refusal.lock() = Some(refusal.clone());
-    let told = format!("-{refusal}");
-    assert!(told.starts_with("-TRYAGAIN "), "{told}");
-    client.check("SET a 1\nPING", &[&told, "+PONG"]).await;
-    client.check("MULTI\nSET a 1\nEXEC", &["+OK", "+QUEUED", &told]).await;
+    let expected = format!("-{refusal}");
+    assert!(expected.starts_with("-TRYAGAIN "), "{expected}");
+    client.check("SET a 1\nPING", &[&expected, "+PONG"]).await;
+    client.check("MULTI\nSET a 1\nEXEC", &["+OK", "+QUEUED", &expected]).await;
     *fixture.node.refusal.lock() = None;
     client.check("EXEC\nSET a 1", &["-ERR EXEC without MULTI", "+OK"]).await;
 }

@@ -7,7 +7,7 @@ use crate::node::Node;
 
 async fn open(password: Option<&str>) -> (Node, Server) {
     let node = Node::start(node::Config::default()).await.unwrap();
-    timeout(PATIENCE, node.ready()).await.unwrap();
+    timeout(TIMEOUT, node.ready()).await.unwrap();
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
     let password = password.map(|text| Password::new(text.to_owned()));
     let server = Server::bind(node.clone(), Config { listen, password, ..Config::default() }).await;
@@ -30,14 +30,14 @@ fn request_of(spec: &Spec) -> String {
 }
 
 /// Expects the refusal of a request when it comes alone, in a transaction, and from a script.
-async fn check_refused(client: &mut Client, spec: &Spec, sentence: &str) {
-    let (request, refusal) = (request_of(spec), format!("-NOPERM {sentence}"));
+async fn check_refused(client: &mut Client, spec: &Spec, message: &str) {
+    let (request, refusal) = (request_of(spec), format!("-NOPERM {message}"));
     client.check(&request, &[&refusal]).await;
     let aborted = "-EXECABORT Transaction discarded because of previous errors.";
     client.check(&format!("multi\n{request}\nexec"), &["+OK", &refusal, aborted]).await;
     let in_script = match spec.has("noscript") {
         true => "-ERR This Redis command is not allowed from script".to_owned(),
-        false => format!("-ERR ACL failure in script: {sentence}"),
+        false => format!("-ERR ACL failure in script: {message}"),
     };
     client
         .check(&format!("eval return(redis.pcall(unpack(ARGV))) 0 {request}"), &[&in_script])
@@ -45,7 +45,7 @@ async fn check_refused(client: &mut Client, spec: &Spec, sentence: &str) {
 }
 
 #[tokio::test]
-async fn no_command_gets_around_a_missing_right() {
+async fn no_command_bypasses_the_acl() {
     let (node, server) = open(None).await;
     let (mut admin, mut client) =
         (connect(server.address()).await, connect(server.address()).await);
@@ -53,15 +53,15 @@ async fn no_command_gets_around_a_missing_right() {
     client.check("auth u x", &["+OK"]).await;
     let runs = |spec: &&Spec| spec.name == "command" || table::subcommands(spec.name).count() == 0;
     let all = || table::everything().filter(runs).filter(|spec| !spec.has("no_auth"));
-    let sentence = |name| format!("User u has no permissions to run the '{name}' command");
+    let message = |name| format!("User u has no permissions to run the '{name}' command");
     for spec in all().filter(|spec| !matches!(spec.name, "multi" | "exec" | "eval")) {
-        check_refused(&mut client, spec, &sentence(spec.name)).await;
+        check_refused(&mut client, spec, &message(spec.name)).await;
     }
     admin.check("acl setuser u -multi -exec -eval", &["+OK"]).await;
-    client.check("multi", &[&format!("-NOPERM {}", sentence("multi"))]).await;
-    client.check("eval x 0", &[&format!("-NOPERM {}", sentence("eval"))]).await;
+    client.check("multi", &[&format!("-NOPERM {}", message("multi"))]).await;
+    client.check("eval x 0", &[&format!("-NOPERM {}", message("eval"))]).await;
     let aborted =
-        format!("-EXECABORT Transaction discarded because of: NOPERM {}", sentence("exec"));
+        format!("-EXECABORT Transaction discarded because of: NOPERM {}", message("exec"));
     client.check("exec", &[&aborted]).await;
 
     admin.check("acl setuser u +@all resetkeys ~other resetchannels &other", &["+OK"]).await;
@@ -82,7 +82,7 @@ async fn no_command_gets_around_a_missing_right() {
 }
 
 #[tokio::test]
-async fn the_password_of_the_port_is_that_of_default_and_the_private_port_knows_no_users() {
+async fn port_password_applies_to_default_user_and_private_port_ignores_acl() {
     let (node, server) = open(Some("port")).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let password = Password::new("own".to_owned());
@@ -95,13 +95,13 @@ async fn the_password_of_the_port_is_that_of_default_and_the_private_port_knows_
     admin.check("acl setuser default resetpass >new -set\nping", &["+OK", "+PONG"]).await;
     client.check("auth port\nauth new\nget k", &[wrong, "+OK", "nil"]).await;
     admin.check("acl setuser default off", &["+OK"]).await;
-    let mut own = connect(private.address()).await;
-    own.check("auth new\nauth own\nset k v", &[wrong, "+OK", "+OK"]).await;
+    let mut internal = connect(private.address()).await;
+    internal.check("auth new\nauth own\nset k v", &[wrong, "+OK", "+OK"]).await;
     node.leave().await;
 }
 
 #[tokio::test]
-async fn a_monitor_sees_no_password_and_ends_with_its_right() {
+async fn monitor_redacts_passwords_and_closes_when_revoked() {
     let (node, server) = open(None).await;
     let (mut admin, mut client) =
         (connect(server.address()).await, connect(server.address()).await);
@@ -116,7 +116,7 @@ async fn a_monitor_sees_no_password_and_ends_with_its_right() {
 }
 
 #[tokio::test]
-async fn requests_that_a_change_of_their_user_overtakes_take_effect_once_and_in_order() {
+async fn requests_racing_a_user_change_apply_once_and_in_order() {
     let (node, server) = open(None).await;
     let (mut admin, mut client) =
         (connect(server.address()).await, connect(server.address()).await);

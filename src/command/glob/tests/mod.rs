@@ -114,31 +114,31 @@ fn literal_bytes_are_found() {
         ("?]", "]"),
         ("a?b**c", "a b c"),
     ] {
-        let found: Vec<&str> =
-            literals(pattern.as_bytes()).into_iter().map(|place| &pattern[place]).collect();
-        assert_eq!(found.join(" "), expected, "{pattern}");
+        let parts: Vec<&str> =
+            literals(pattern.as_bytes()).into_iter().map(|range| &pattern[range]).collect();
+        assert_eq!(parts.join(" "), expected, "{pattern}");
     }
 }
 
 /// Longer than a block of the search, with pieces of several blocks.
 #[test]
-fn long_pieces_are_found_wherever_they_stand() {
+fn long_pieces_are_found_at_any_offset() {
     let mut text: Vec<u8> = (0..90_000_u32).map(|n| if n % 7 == 0 { b'b' } else { b'a' }).collect();
     text[80_000] = b'x';
-    for (before, behind) in [(40_000, 9_999), (63, 0), (64, 1), (0, 64), (16_384, 5), (1, 70)] {
-        let piece = [b"?".repeat(before), b"x".to_vec(), b"[ab]".repeat(behind)].concat();
+    for (before, after) in [(40_000, 9_999), (63, 0), (64, 1), (0, 64), (16_384, 5), (1, 70)] {
+        let piece = [b"?".repeat(before), b"x".to_vec(), b"[ab]".repeat(after)].concat();
         let pattern = [b"*", &piece[..], b"*"].concat();
         let compiled = Compiled::new(&pattern);
         assert!(compiled.matches(&text));
         let piece = compiled.pieces[1].as_slice();
-        assert_eq!(compiled.find_by_places(piece, &text), Some(80_000 - before));
-        assert_eq!(compiled.find_by_places(piece, &text[..80_000]), None);
+        assert_eq!(compiled.find_bit_parallel(piece, &text), Some(80_000 - before));
+        assert_eq!(compiled.find_bit_parallel(piece, &text[..80_000]), None);
     }
 }
 
 /// Hundreds of millions of steps each where every byte of the pattern is held against every one of the text.
 #[test]
-fn patterns_made_to_be_slow_are_not() {
+fn pathological_patterns_are_fast() {
     let a = |count| b"a".repeat(count);
     let text = a(16_384);
     for pattern in [
@@ -156,32 +156,32 @@ fn patterns_made_to_be_slow_are_not() {
 }
 
 /// What Redis does, step by step.
-fn plainly(mut pattern: &[u8], mut text: &[u8]) -> bool {
+fn reference_match(mut pattern: &[u8], mut text: &[u8]) -> bool {
     while let (Some((first, rest)), Some((byte, others))) =
         (pattern.split_first(), text.split_first())
     {
-        let mut is_fitting = true;
-        let mut behind = rest;
+        let mut is_match = true;
+        let mut after = rest;
         match first {
             b'*' => {
-                while let Some((b'*', rest)) = behind.split_first() {
-                    behind = rest;
+                while let Some((b'*', rest)) = after.split_first() {
+                    after = rest;
                 }
-                return behind.is_empty()
-                    || (0..text.len()).any(|skipped| plainly(behind, &text[skipped..]));
+                return after.is_empty()
+                    || (0..text.len()).any(|skipped| reference_match(after, &text[skipped..]));
             }
             b'?' => {}
-            b'[' => (is_fitting, behind) = in_class(rest, *byte),
+            b'[' => (is_match, after) = in_class(rest, *byte),
             b'\\' if !rest.is_empty() => {
-                is_fitting = rest[0] == *byte;
-                behind = &rest[1..];
+                is_match = rest[0] == *byte;
+                after = &rest[1..];
             }
-            literal => is_fitting = literal == byte,
+            literal => is_match = literal == byte,
         }
-        if !is_fitting {
+        if !is_match {
             return false;
         }
-        (pattern, text) = (behind, others);
+        (pattern, text) = (after, others);
         if text.is_empty() {
             let stars = pattern.iter().take_while(|byte| **byte == b'*').count();
             pattern = &pattern[stars..];
@@ -197,7 +197,7 @@ fn in_class(mut class: &[u8], byte: u8) -> (bool, &[u8]) {
     }
     let mut is_in = false;
     loop {
-        let taken = match class {
+        let consumed = match class {
             [b'\\', literal, ..] => {
                 is_in |= *literal == byte;
                 2
@@ -214,17 +214,17 @@ fn in_class(mut class: &[u8], byte: u8) -> (bool, &[u8]) {
                 1
             }
         };
-        class = &class[taken..];
+        class = &class[consumed..];
     }
 }
 
-fn bytes(most: usize) -> impl Strategy<Value = Vec<u8>> {
+fn bytes(max_len: usize) -> impl Strategy<Value = Vec<u8>> {
     let byte = prop_oneof![
         8 => prop::sample::select(&b"ab"[..]),
         8 => prop::sample::select(&b"*?[]^\\-"[..]),
         1 => any::<u8>(),
     ];
-    prop::collection::vec(byte, 0..most)
+    prop::collection::vec(byte, 0..max_len)
 }
 
 fn text() -> impl Strategy<Value = Vec<u8>> {
@@ -236,8 +236,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4096))]
 
     #[test]
-    fn every_way_to_match_is_redis_way(pattern in bytes(12), text in text()) {
-        let expected = plainly(&pattern, &text);
+    fn all_matchers_agree_with_redis(pattern in bytes(12), text in text()) {
+        let expected = reference_match(&pattern, &text);
         prop_assert_eq!(matches(&pattern, &text), expected);
         if !text.is_empty() {
             prop_assert_eq!(Compiled::new(&pattern).matches(&text), expected);
@@ -245,15 +245,15 @@ proptest! {
     }
 
     #[test]
-    fn a_search_by_places_finds_the_first(
+    fn bit_parallel_search_finds_the_first_match(
         piece in bytes(6), times in 1..40_usize, text in "[ab]{0,300}",
     ) {
         let pattern = [b"*", &piece.repeat(times)[..], b"*"].concat();
         let compiled = Compiled::new(&pattern);
         let text = text.as_bytes();
         for piece in compiled.pieces.iter().filter(|piece| piece.len() <= text.len()) {
-            let found = compiled.find_by_places(piece, text);
-            prop_assert_eq!(found, compiled.find(piece, text));
+            let offset = compiled.find_bit_parallel(piece, text);
+            prop_assert_eq!(offset, compiled.find(piece, text));
         }
     }
 }

@@ -72,16 +72,16 @@ fn a_request_needs_one_selector_that_allows_all_of_it() {
 }
 
 #[test]
-fn a_command_without_categories_is_in_each_that_is_forbidden() {
+fn command_without_categories_fails_closed() {
     let spec: &'static Spec =
         Box::leak(Box::new(Spec { name: "new", ..*table::find(b"get").unwrap() }));
-    let may = |rules| user(rules).unwrap().check(spec, &words("get k")).is_ok();
-    assert!(may("+@all ~k"));
-    assert!(!may("+@read ~k") && !may("+@all -@geo ~k") && !may("+@all %R~k"));
+    let allows = |rules| user(rules).unwrap().check(spec, &words("get k")).is_ok();
+    assert!(allows("+@all ~k"));
+    assert!(!allows("+@read ~k") && !allows("+@all -@geo ~k") && !allows("+@all %R~k"));
 }
 
 #[test]
-fn a_password_is_in_no_error_and_in_no_entry() {
+fn passwords_never_appear_in_errors_or_log_entries() {
     for rules in ["<hunter2", "(>hunter2)", "(+get >hunter2)", "(>hunter2", "#hunter2", "!hunter2"]
     {
         let error = user(rules).unwrap_err().to_string();
@@ -113,7 +113,7 @@ fn a_user_cannot_grow_without_bound() {
 }
 
 #[test]
-fn a_file_names_its_wrong_line() {
+fn users_file_errors_name_the_line() {
     let file = UsersFile::parse("# Users\r\n\r\nuser a on >p (+get ~k)\r\n  user\tb\r\n").unwrap();
     assert_eq!(file, UsersFile::parse("user b\nuser a on >p (+get  ~k)").unwrap());
     assert_ne!(file.digest, UsersFile::parse("user b\nuser a on >q (+get ~k)").unwrap().digest);
@@ -154,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn a_description_gives_the_same_user(all in prop::collection::vec(any_word(), 0..24)) {
+    fn user_round_trips_through_its_description(all in prop::collection::vec(any_word(), 0..24)) {
         let step = |user: User, word: &Bytes| {
             let rules = Rules::parse(std::slice::from_ref(word));
             rules.and_then(|rules| user.with(&rules)).unwrap_or(user)
@@ -164,8 +164,8 @@ proptest! {
         // As in Redis, a pattern that ends with `)` ends a selector of several words.
         prop_assume!(user.selectors.iter().all(|it| !it.texts().concat().contains(&b')')));
         let words: Vec<_> = text.split(|byte| *byte == b' ').map(Bytes::copy_from_slice).collect();
-        let again = User::default().with(&Rules::parse(&words).unwrap()).unwrap();
-        prop_assert_eq!(again.describe(None), text);
-        prop_assert_eq!(again.rights(), user.rights());
+        let reparsed = User::default().with(&Rules::parse(&words).unwrap()).unwrap();
+        prop_assert_eq!(reparsed.describe(None), text);
+        prop_assert_eq!(reparsed.rights(), user.rights());
     }
 }

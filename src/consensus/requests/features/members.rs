@@ -15,16 +15,16 @@ use crate::command::Level;
 use crate::command::cluster::Capacity;
 use crate::command::settings::Settings;
 use crate::consensus::replica::budget::Budget;
-use crate::consensus::replica::settings::Followed;
+use crate::consensus::replica::settings::AdoptedSettings;
 use crate::consensus::replica::wire::{Answer, Call, Support};
 use crate::consensus::requests::shared::Requests;
 use crate::ids::{NodeId, Placement};
 use crate::time::Timestamp;
 
 /// How long a node may take to describe itself, dialling included.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many nodes an error names.
-const NAMED_MAX: usize = 8;
+const LISTED_NODES_MAX: usize = 8;
 
 /// What a node says about itself. It travels as JSON, so that later releases can add to it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -37,22 +37,22 @@ pub(super) struct Description {
     configured: Settings,
     capacity: Capacity,
     budget: Budget,
-    followed: Followed,
+    followed: AdoptedSettings,
 }
 
 impl Requests {
     fn description(&self) -> Description {
-        let own = &self.replica.own;
+        let local = &self.replica.local;
         Description {
-            release: own.release().to_owned(),
-            supported: own.supported,
-            allowed: own.allowed,
-            wait: own.wait,
+            release: local.release().to_owned(),
+            supported: local.supported,
+            allowed: local.allowed,
+            wait: local.level_wait,
             since: *self.features.since.lock(),
-            configured: own.configured,
-            capacity: own.capacity,
-            budget: own.budget,
-            followed: *self.replica.state.followed.borrow(),
+            configured: local.configured,
+            capacity: local.capacity,
+            budget: local.budget,
+            followed: *self.replica.state.settings.borrow(),
         }
     }
 
@@ -81,8 +81,11 @@ impl Requests {
         }
         let peer = self.replica.links.peer(node, placement);
         // A node of release 0.2.0 declines the call, which shows that it lives.
-        let answer =
-            self.replica.links.call_unformed(&peer, &Call::Describe { support }, ANSWER_MAX).await;
+        let answer = self
+            .replica
+            .links
+            .call_unformed(&peer, &Call::Describe { support }, CALL_TIMEOUT)
+            .await;
         if let Ok(Answer::Described { json }) = answer {
             let description: Description = serde_json::from_str(&json).ok()?;
             let is_valid =
@@ -90,17 +93,17 @@ impl Requests {
             return is_valid.then_some(description);
         }
         let is_old = matches!(answer, Err(crate::transport::Error::NoAnswer))
-            && !self.replica.links.knows_levels(&peer);
+            && !self.replica.links.supports_levels(&peer);
         is_old.then(|| {
             // It takes links only from nodes with its own settings.
-            let (level, own) = (Level::V0_2, self.description());
+            let (level, local) = (Level::V0_2, self.description());
             Description {
                 release: level.release().unwrap_or_default().to_owned(),
                 supported: level,
                 allowed: level,
                 since: None,
-                configured: own.followed.first,
-                ..own
+                configured: local.followed.first,
+                ..local
             }
         })
     }
@@ -109,11 +112,11 @@ impl Requests {
     pub(crate) async fn ask_settings(
         &self,
         members: impl Iterator<Item = (NodeId, &Placement)>,
-    ) -> Option<Followed> {
-        let asked = members.map(|(node, placement)| self.ask_node(node, placement, None));
-        let mut asked: FuturesUnordered<_> = asked.collect();
+    ) -> Option<AdoptedSettings> {
+        let calls = members.map(|(node, placement)| self.ask_node(node, placement, None));
+        let mut calls: FuturesUnordered<_> = calls.collect();
         loop {
-            if let Some(description) = asked.next().await? {
+            if let Some(description) = calls.next().await? {
                 return Some(description.followed);
             }
         }
@@ -136,7 +139,7 @@ struct Member {
     name: String,
     host: String,
     has_session: bool,
-    said: Option<Description>,
+    reply: Option<Description>,
 }
 
 /// The answers of all members, and of the nodes that are about to join.
@@ -153,17 +156,19 @@ impl Members {
             let has_session =
                 node == shared.replica.node || sessions.values().any(|it| it.node == node);
             async move {
-                let said = shared.ask_node(node, &placement, support).await;
-                (node, Member { name: placement.name, host: placement.host, has_session, said })
+                let reply = shared.ask_node(node, &placement, support).await;
+                (node, Member { name: placement.name, host: placement.host, has_session, reply })
             }
         };
         let answers = join_all(all.iter().map(ask)).await.into_iter();
         // Gossip names the dead for a while.
-        Self(answers.filter(|(node, it)| it.said.is_some() || members.contains_key(node)).collect())
+        Self(
+            answers.filter(|(node, it)| it.reply.is_some() || members.contains_key(node)).collect(),
+        )
     }
 
     fn answers(&self) -> impl Iterator<Item = &Description> {
-        self.0.values().filter_map(|member| member.said.as_ref())
+        self.0.values().filter_map(|member| member.reply.as_ref())
     }
 
     pub(super) fn contains(&self, node: NodeId) -> bool {
@@ -171,62 +176,62 @@ impl Members {
     }
 
     pub(super) fn have_answered(&self) -> bool {
-        self.0.values().all(|member| member.said.is_some())
+        self.0.values().all(|member| member.reply.is_some())
     }
 
     /// The highest level that all who answered support.
     pub(super) fn supported(&self) -> Level {
-        self.answers().map(|said| said.supported).fold(Level::NEWEST, Level::min)
+        self.answers().map(|reply| reply.supported).fold(Level::NEWEST, Level::min)
     }
 
     /// The highest level that all who answered support and allow.
     pub(super) fn allowed(&self) -> Level {
-        self.answers().map(|said| said.allowed).fold(self.supported(), Level::min)
+        self.answers().map(|reply| reply.allowed).fold(self.supported(), Level::min)
     }
 
     /// The earliest time since which a member knows that all support a higher level.
     pub(super) fn since(&self) -> Option<Timestamp> {
-        self.answers().filter_map(|said| said.since).min()
+        self.answers().filter_map(|reply| reply.since).min()
     }
 
     /// The longest wait that a member asks for.
     pub(super) fn wait(&self) -> Duration {
-        self.answers().map(|said| said.wait).max().unwrap_or_default()
+        self.answers().map(|reply| reply.wait).max().unwrap_or_default()
     }
 
     /// The configuration that all have, if they have one. A voter without a session is dead, and does not count.
     pub(super) fn configured(&self) -> Option<Settings> {
-        let living = self.0.values().filter(|member| member.has_session || member.said.is_some());
-        let mut all = living.map(|member| member.said.as_ref().map(|said| said.configured));
+        let living = self.0.values().filter(|member| member.has_session || member.reply.is_some());
+        let mut all = living.map(|member| member.reply.as_ref().map(|reply| reply.configured));
         let first = all.next()??;
         all.all(|other| other == Some(first)).then_some(first)
     }
 
     /// What the smallest of them can take.
     pub(super) fn capacity(&self) -> Option<Capacity> {
-        let each = self.0.values().filter_map(|Member { host, said, .. }| {
+        let each = self.0.values().filter_map(|Member { host, reply, .. }| {
             let nodes = self.0.values().filter(|other| other.host == *host).count();
-            let said = said.as_ref()?;
-            Some(Capacity { state_max: said.budget.state_max(nodes), ..said.capacity })
+            let reply = reply.as_ref()?;
+            Some(Capacity { state_max: reply.budget.state_max(nodes), ..reply.capacity })
         });
-        each.reduce(Capacity::least)
+        each.reduce(Capacity::intersect)
     }
 
     /// Names the members that keep the cluster from `level`, if there are any.
-    pub(super) fn allow(&self, level: Level) -> Result<(), String> {
-        let obstacle = |Member { name, said, .. }: &Member| match said {
+    pub(super) fn check_level(&self, level: Level) -> Result<(), String> {
+        let obstacle = |Member { name, reply, .. }: &Member| match reply {
             None => Some(format!("node {name} does not answer")),
-            Some(said) if said.supported < level => {
-                Some(format!("node {name} is too old (quorate {})", said.release))
+            Some(reply) if reply.supported < level => {
+                Some(format!("node {name} is too old (quorate {})", reply.release))
             }
-            Some(said) if said.allowed < level => {
-                Some(format!("node {name} has cluster.feature_level_max = {}", said.allowed))
+            Some(reply) if reply.allowed < level => {
+                Some(format!("node {name} has cluster.feature_level_max = {}", reply.allowed))
             }
             Some(_) => None,
         };
         let mut obstacles: Vec<_> = self.0.values().filter_map(obstacle).collect();
-        if obstacles.len() > NAMED_MAX {
-            let more = obstacles.split_off(NAMED_MAX).len();
+        if obstacles.len() > LISTED_NODES_MAX {
+            let more = obstacles.split_off(LISTED_NODES_MAX).len();
             obstacles.push(format!("and {more} more"));
         }
         if obstacles.is_empty() { Ok(()) } else { Err(obstacles.join(", ")) }

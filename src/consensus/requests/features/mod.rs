@@ -25,11 +25,11 @@ use crate::ids::{NodeId, Placement};
 use crate::time::Timestamp;
 
 /// For how long the reason against a level is given again without asking the members.
-const REFUSAL_KEPT: Duration = Duration::from_secs(1);
+const REFUSAL_TTL: Duration = Duration::from_secs(1);
 /// How long the leader may take to raise the level.
-const RAISE_MAX: Duration = Duration::from_secs(2);
+const RAISE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait before a leader is asked again.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// What this node knows about the next feature level.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ pub(crate) struct Features {
 
 impl Features {
     /// Notes that this node founds an empty cluster, which need not wait for the highest level.
-    pub(crate) fn found(&self) {
+    pub(crate) fn skip_wait(&self) {
         *self.since.lock() = Some(Timestamp::ZERO);
     }
 
@@ -64,7 +64,7 @@ impl Features {
 
 impl Requests {
     /// Has the cluster rise to `level`, and waits until this node has. Gives the error for a client if it cannot.
-    pub(super) async fn require(
+    pub(super) async fn require_level(
         &self,
         level: Level,
         deadline: Instant,
@@ -73,23 +73,23 @@ impl Requests {
             let mut refusal = self.features.refusal.lock().await;
             if let Some((refused, at, reason)) = &*refusal
                 && *refused == level
-                && at.elapsed() < REFUSAL_KEPT
+                && at.elapsed() < REFUSAL_TTL
             {
                 return Err(reason.clone());
             }
-            let risen = self.rise(level).await;
-            *refusal = risen.clone().err().map(|reason| (level, Instant::now(), reason));
-            risen
+            let result = self.request_level(level).await;
+            *refusal = result.clone().err().map(|reason| (level, Instant::now(), reason));
+            result
         };
         let mut levels = self.replica.state.level.subscribe();
-        let risen = timeout_at(deadline, async {
+        let result = timeout_at(deadline, async {
             tokio::select! {
                 biased;
                 Ok(_) = levels.wait_for(|now| *now >= level) => Ok(()),
-                risen = rise => risen,
+                result = rise => result,
             }
         });
-        Ok(risen.await.map_err(|_| Error::TryAgain)?.map_err(|reason| {
+        Ok(result.await.map_err(|_| Error::TryAgain)?.map_err(|reason| {
             let now = self.replica.state.level();
             let text = format!(
                 "ERR this command needs feature level {level}, and the cluster is at level {now}: {reason}"
@@ -99,22 +99,22 @@ impl Requests {
     }
 
     /// Asks the leader to raise the level, until a reason against it is found. The caller sees it rise.
-    async fn rise(&self, level: Level) -> Result<(), String> {
+    async fn request_level(&self, level: Level) -> Result<(), String> {
         loop {
             if let Some((leader, placement)) = self.observers.leader() {
                 // Here first: a leader of release 0.2.0 cannot be asked.
-                Members::ask(self, None).await.allow(level)?;
+                Members::ask(self, None).await.check_level(level)?;
                 let answer = if leader == self.replica.node {
                     Ok(review::raise(self, level).await)
                 } else {
                     let peer = self.replica.links.peer(leader, &placement);
-                    self.replica.links.call(&peer, &Call::Raise { level }, RAISE_MAX).await
+                    self.replica.links.call(&peer, &Call::Raise { level }, RAISE_TIMEOUT).await
                 };
                 if let Ok(Answer::Refused { reason }) = answer {
                     return Err(reason);
                 }
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }

@@ -17,41 +17,41 @@ use crate::consensus::requests::shared::Requests;
 use crate::time::{Timestamp, beat};
 
 /// How often the leader looks whether a review is due.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often it reviews while the level could still rise, or a member has not answered.
-const AGAIN: Duration = Duration::from_secs(2);
+const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an agreement may take to be committed.
-const AGREE_MAX: Duration = Duration::from_secs(1);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a review came to.
 enum Outcome {
     /// Nothing is to be done until the members change.
     Settled,
     /// Time or a later answer may change something.
-    Open,
+    Retry,
     /// The level that was asked for is refused.
     Refused(String),
 }
 
 /// Reviews while this node leads. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
-    let mut looks = beat::every(LOOK);
-    let (mut seen, mut again) = (None, None);
+    let mut ticks = beat::every(POLL_INTERVAL);
+    let (mut last_sessions, mut retry_at) = (None, None);
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         if !shared.replica.is_leader()
-            || !shared.observers.is_led()
-            || !shared.replica.has_applied_own()
+            || !shared.observers.has_live_leader()
+            || !shared.replica.has_applied_term()
         {
-            seen = None;
+            last_sessions = None;
             *shared.features.outlook.lock() = None;
             continue;
         }
         let sessions = Some(shared.replica.state.open_sessions());
-        if sessions != seen || again.is_some_and(|at| Instant::now() >= at) {
-            seen = sessions;
+        if sessions != last_sessions || retry_at.is_some_and(|at| Instant::now() >= at) {
+            last_sessions = sessions;
             let is_settled = matches!(review(&shared, None).await, Outcome::Settled);
-            again = (!is_settled).then(|| Instant::now() + AGAIN);
+            retry_at = (!is_settled).then(|| Instant::now() + REVIEW_INTERVAL);
         }
     }
 }
@@ -85,40 +85,40 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
     let mut reviewed = shared.features.reviewed.lock().await;
     let since = *shared.features.since.lock();
     let members = Members::ask(shared, since.map(Support::Since)).await;
-    let now = shared.replica.state.level();
+    let current = shared.replica.state.level();
     let known = shared.replica.state.with(crate::keyspace::Keyspace::shared);
     let before =
-        known.map_or(shared.replica.state.followed.borrow().first, |known| known.configured);
+        known.map_or(shared.replica.state.settings.borrow().first, |known| known.configured);
     let configured = members.configured().unwrap_or(before);
-    let mut level = now.max(due(shared, &members).await);
+    let mut level = current.max(automatic_level(shared, &members).await);
     // A new configuration is something new, as a command is.
-    if configured != before && members.allow(Level::V0_3).is_ok() {
+    if configured != before && members.check_level(Level::V0_3).is_ok() {
         level = level.max(Level::V0_3);
     }
     if let Some(needed) = needed.filter(|needed| *needed > level) {
-        if let Err(reason) = members.allow(needed) {
+        if let Err(reason) = members.check_level(needed) {
             return Outcome::Refused(reason);
         }
         level = needed;
     }
-    let capacity = members.capacity().unwrap_or(shared.replica.own.capacity);
-    let is_news = known.is_none_or(|it| (it.configured, it.capacity) != (configured, capacity));
-    if level >= Level::V0_3 && (level > now || is_news) {
+    let capacity = members.capacity().unwrap_or(shared.replica.local.capacity);
+    let has_changed = known.is_none_or(|it| (it.configured, it.capacity) != (configured, capacity));
+    if level >= Level::V0_3 && (level > current || has_changed) {
         let agreement = agree(shared, &members, Agreement { level, configured, capacity });
-        if !matches!(timeout(AGREE_MAX, agreement).await, Ok(Some(()))) {
-            return Outcome::Open;
+        if !matches!(timeout(COMMIT_TIMEOUT, agreement).await, Ok(Some(()))) {
+            return Outcome::Retry;
         }
     }
     *reviewed = true;
-    if level < shared.replica.own.supported || !members.have_answered() {
-        return Outcome::Open;
+    if level < shared.replica.local.supported || !members.have_answered() {
+        return Outcome::Retry;
     }
     *shared.features.outlook.lock() = None;
     Outcome::Settled
 }
 
 /// The level to which the cluster may rise by itself now. Keeps the time since which all support a higher one.
-async fn due(shared: &Requests, members: &Members) -> Level {
+async fn automatic_level(shared: &Requests, members: &Members) -> Level {
     let (level, clock) = (shared.replica.state.level(), shared.replica.state.stamp());
     let next = Level::new(level.number().saturating_add(1));
     let since = (members.supported() > level).then(|| members.since().unwrap_or(clock));
@@ -126,30 +126,31 @@ async fn due(shared: &Requests, members: &Members) -> Level {
     if since.is_none() && members.since().is_some() {
         Members::ask(shared, Some(Support::Lacking)).await;
     }
-    let left = since.filter(|since| *since != Timestamp::ZERO).map_or(Duration::ZERO, |since| {
-        let waited = Duration::from_millis(clock.as_millis().saturating_sub(since.as_millis()));
-        members.wait().saturating_sub(waited)
-    });
-    let outlook = match members.allow(next) {
+    let remaining =
+        since.filter(|since| *since != Timestamp::ZERO).map_or(Duration::ZERO, |since| {
+            let waited = Duration::from_millis(clock.as_millis().saturating_sub(since.as_millis()));
+            members.wait().saturating_sub(waited)
+        });
+    let outlook = match members.check_level(next) {
         Err(reason) => format!("level {next} has to wait: {reason}"),
-        Ok(()) if left.is_zero() => return members.allowed(),
-        Ok(()) => format!("level {next} follows in {} min", left.as_secs().div_ceil(60)),
+        Ok(()) if remaining.is_zero() => return members.allowed(),
+        Ok(()) => format!("level {next} follows in {} min", remaining.as_secs().div_ceil(60)),
     };
-    *shared.features.outlook.lock() = (level < shared.replica.own.supported).then_some(outlook);
+    *shared.features.outlook.lock() = (level < shared.replica.local.supported).then_some(outlook);
     level
 }
 
 /// Logs an agreement, and waits until it is applied here.
-async fn agree(shared: &Requests, asked: &Members, agreement: Agreement) -> Option<()> {
-    let turn = shared.order.turn.lock().await;
+async fn agree(shared: &Requests, members: &Members, agreement: Agreement) -> Option<()> {
+    let guard = shared.order.state.lock().await;
     // With the turn, no session opens between this look at the members and the entry.
     let leader = shared.apply_proposed().await.ok()?;
-    if !shared.members().keys().all(|node| asked.contains(*node)) {
+    if !shared.members().keys().all(|node| members.contains(*node)) {
         return None;
     }
     let entry =
         Entry { at: shared.replica.state.stamp(), action: Action::Agree(Box::new(agreement)) };
     let outcome = shared.write(entry, Some(leader)).await.ok()?;
-    drop(turn);
+    drop(guard);
     outcome.await.ok()?.ok().map(drop)
 }

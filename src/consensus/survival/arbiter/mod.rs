@@ -14,22 +14,22 @@ use crate::ids::NodeId;
 
 /// For so long at most a survivor may have been apart from its leader when the others died. The votes cannot have moved to
 /// others, and those died too, in less.
-pub(crate) const APART_MAX: Duration = Duration::from_secs(5);
+pub(crate) const ISOLATION_MAX: Duration = Duration::from_secs(5);
 
 /// The same in a fleet, where nodes come and go.
-const APART_MAX_IN_FLEET: Duration = Duration::from_secs(2);
+const FLEET_ISOLATION_MAX: Duration = Duration::from_secs(2);
 /// How long the survivor waits for entries that another node has.
-const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What one of the others has answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SurveyAnswer {
     /// It was not asked yet.
-    Nothing,
+    Unasked,
     /// It was asked and did not answer in time, or refused.
     Silent,
     /// It has a leader with a quorum.
-    Led,
+    HasLeader,
     /// It has none, and its log ends here.
     Free { last: Option<LogId> },
     /// It has none, its log ends here, and it will not go on in this incarnation but follow the one
@@ -39,9 +39,9 @@ pub(crate) enum SurveyAnswer {
 
 /// What is known of another node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Other {
+pub(crate) struct PeerStatus {
     pub(crate) evidence: Evidence,
-    pub(crate) told: SurveyAnswer,
+    pub(crate) answer: SurveyAnswer,
     /// Whether it lives on this host and keeps its data in memory alone. Looked at only where no leader is heard.
     pub(crate) is_in_memory: bool,
     /// Whether it could be the one that forms the cluster anew.
@@ -56,14 +56,14 @@ pub(crate) struct View {
     /// The voters; two sets while they change.
     pub(crate) configurations: Vec<BTreeSet<NodeId>>,
     /// Every other voter, and every other node with an open session.
-    pub(crate) others: BTreeMap<NodeId, Other>,
+    pub(crate) others: BTreeMap<NodeId, PeerStatus>,
     /// Whether there is a leader that a quorum answers.
     pub(crate) is_led: bool,
     /// Whether this node has applied the opening of its own session. Before that it replays the past: its voters may be long
     /// replaced, and their deaths prove nothing.
     pub(crate) is_current: bool,
     /// How long this node had been without such a leader when the others were found dead. None: it never had one.
-    pub(crate) apart: Option<Duration>,
+    pub(crate) isolated_for: Option<Duration>,
     /// Where the log of this node ends.
     pub(crate) last: Option<LogId>,
     /// Whether this node keeps its data on disk.
@@ -80,14 +80,14 @@ pub(crate) struct View {
     /// For how long a quorum has been known to be gone.
     pub(crate) lost_for: Duration,
     /// Whether this node has promised another one to follow it, since it last had a leader.
-    pub(crate) is_promised_away: bool,
+    pub(crate) has_promised: bool,
 }
 
 /// What to do now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     /// Nothing: all is well.
-    Rest,
+    Idle,
     /// Nothing can be done, for this reason.
     Halt(String),
     /// Ask the living what they have.
@@ -108,12 +108,13 @@ impl View {
     /// Tells whether a quorum may be alive.
     pub(crate) fn has_quorum(&self) -> bool {
         let alive = |id: &&NodeId| !is_dead(self, **id);
-        let is_there = |set: &BTreeSet<NodeId>| set.iter().filter(alive).count() > set.len() / 2;
-        self.configurations.iter().all(is_there)
+        let has_majority =
+            |set: &BTreeSet<NodeId>| set.iter().filter(alive).count() > set.len() / 2;
+        self.configurations.iter().all(has_majority)
     }
 
     /// Tells whether the dead may have acknowledged writes that no living voter has.
-    pub(crate) fn may_dead_have_more(&self) -> bool {
+    pub(crate) fn may_miss_writes(&self) -> bool {
         self.claim.is_some() || self.configurations.iter().any(|set| are_dead_a_quorum(self, set))
     }
 
@@ -133,10 +134,10 @@ pub(crate) fn decide(view: &View) -> Action {
     let is_member = view.configurations.iter().flatten().next().is_some();
     let is_alone = view.configurations.iter().flatten().all(|id| *id == view.node);
     if !is_member || is_alone {
-        return Action::Rest;
+        return Action::Idle;
     }
     if view.has_quorum() && view.is_led {
-        return Action::Rest;
+        return Action::Idle;
     }
     if let Some(claim) = view.claim.filter(|claim| !is_void(view, claim)) {
         return if is_dead(view, claim.by) {
@@ -148,10 +149,10 @@ pub(crate) fn decide(view: &View) -> Action {
             Action::Follow(claim)
         };
     }
-    if let Some(other) = other_to_leave(view).filter(|_| view.has_quorum()) {
+    if let Some(other) = takeover_target(view).filter(|_| view.has_quorum()) {
         return Action::TakeOver(other);
     }
-    doubt(view).map_or_else(|| among_the_living(view), Action::Halt)
+    reason_to_halt(view).map_or_else(|| choose_survivor(view), Action::Halt)
 }
 
 fn is_dead(view: &View, id: NodeId) -> bool {
@@ -169,19 +170,19 @@ fn is_void(view: &View, claim: &Claim) -> bool {
 
 /// The other one of two voters, if this node may go on without it and has waited long enough. Of more than two, a stopped one needs
 /// not be missed. One with its data on disk could not follow.
-fn other_to_leave(view: &View) -> Option<NodeId> {
+fn takeover_target(view: &View) -> Option<NodeId> {
     let other = *view.voters().iter().find(|id| **id != view.node)?;
     let is_here = view.others.get(&other).is_some_and(|other| other.is_in_memory);
     let is_due = view.is_current && view.silence >= view.silence_max;
-    let has_all = has_all_of_two(&view.configurations, view.node, other);
-    (has_all && is_here && is_due && !view.is_durable).then_some(other)
+    let is_safe = can_take_over(&view.configurations, view.node, other);
+    (is_safe && is_here && is_due && !view.is_durable).then_some(other)
 }
 
 /// Tells whether `node` and `other` are all who vote, and nothing can be decided without `node`. `configurations` are the newest in
 /// its log: while the voters change, those before and those after the change.
 ///
 /// The change itself is decided by both sets. What comes after it needs those after it, and so `node`, if it is among them.
-pub(crate) fn has_all_of_two(
+pub(crate) fn can_take_over(
     configurations: &[BTreeSet<NodeId>],
     node: NodeId,
     other: NodeId,
@@ -191,15 +192,15 @@ pub(crate) fn has_all_of_two(
     remains && voters == BTreeSet::from([node, other])
 }
 
-fn without_leader(view: &View) -> String {
+fn no_leader_reason(view: &View) -> String {
     let (voters, dead) = (view.voters().len(), view.dead().len());
     format!("no leader with a quorum of the {voters} voters is heard; {dead} are known to be dead")
 }
 
 /// Returns why the old incarnation may go on elsewhere.
-fn doubt(view: &View) -> Option<String> {
+fn reason_to_halt(view: &View) -> Option<String> {
     if view.has_quorum() {
-        return Some(without_leader(view));
+        return Some(no_leader_reason(view));
     }
     for id in view.voters().iter().filter(|id| **id != view.node) {
         match view.others.get(id).map_or(Evidence::Unknown, |other| other.evidence) {
@@ -219,17 +220,17 @@ fn doubt(view: &View) -> Option<String> {
     // If the dead voters were a quorum without any living voter, they may have handed their votes
     // on before they died.
     let could_move = view.configurations.iter().all(|set| are_dead_a_quorum(view, set));
-    let apart_max = if view.is_fleet { APART_MAX_IN_FLEET } else { APART_MAX };
-    let reason = match view.apart {
+    let limit = if view.is_fleet { FLEET_ISOLATION_MAX } else { ISOLATION_MAX };
+    let reason = match view.isolated_for {
         _ if !view.is_current => {
             "the voters that this node knows of are dead, but it has not caught up".to_owned()
         }
-        _ if view.is_promised_away && view.is_fleet => {
+        _ if view.has_promised && view.is_fleet => {
             "the majority is dead, and another node may have gone on".to_owned()
         }
         None => "the majority is dead, and this node has had no leader since its start".to_owned(),
-        Some(apart) if could_move && apart > apart_max => format!(
-            "the majority is dead, and this node was apart from it for {apart:?} before, more than {apart_max:?}"
+        Some(isolation) if could_move && isolation > limit => format!(
+            "the majority is dead, and this node was apart from it for {isolation:?} before, more than {limit:?}"
         ),
         Some(_) => return None,
     };
@@ -237,27 +238,27 @@ fn doubt(view: &View) -> Option<String> {
 }
 
 /// What is left to settle among those who live.
-fn among_the_living(view: &View) -> Action {
+fn choose_survivor(view: &View) -> Action {
     let living: Vec<_> = view.others.iter().filter(|(id, _)| !is_dead(view, **id)).collect();
-    if living.iter().any(|(_, other)| other.told == SurveyAnswer::Led) {
-        return Action::Rest;
+    if living.iter().any(|(_, other)| other.answer == SurveyAnswer::HasLeader) {
+        return Action::Idle;
     }
-    if living.iter().any(|(_, other)| other.told == SurveyAnswer::Nothing) {
-        let unasked = living.iter().filter(|(_, other)| other.told == SurveyAnswer::Nothing);
+    if living.iter().any(|(_, other)| other.answer == SurveyAnswer::Unasked) {
+        let unasked = living.iter().filter(|(_, other)| other.answer == SurveyAnswer::Unasked);
         return Action::Ask(unasked.map(|(id, _)| **id).collect());
     }
-    if let Some((id, _)) = living.iter().find(|(_, other)| other.told == SurveyAnswer::Silent) {
+    if let Some((id, _)) = living.iter().find(|(_, other)| other.answer == SurveyAnswer::Silent) {
         return Action::Halt(format!(
             "the majority is dead, and node {id} lives or may live, and does not answer"
         ));
     }
-    let able = living.iter().filter(|(_, other)| other.may_continue);
-    let best = able
-        .filter_map(|(id, other)| match other.told {
+    let eligible = living.iter().filter(|(_, other)| other.may_continue);
+    let best = eligible
+        .filter_map(|(id, other)| match other.answer {
             SurveyAnswer::Free { last } | SurveyAnswer::Promised { last } => {
                 Some((last, Reverse(**id)))
             }
-            SurveyAnswer::Nothing | SurveyAnswer::Silent | SurveyAnswer::Led => None,
+            SurveyAnswer::Unasked | SurveyAnswer::Silent | SurveyAnswer::HasLeader => None,
         })
         .chain(view.may_vote.then_some((view.last, Reverse(view.node))))
         .max();
@@ -272,15 +273,15 @@ fn among_the_living(view: &View) -> Action {
     }
     // One that cannot continue itself may have answered writes. This node gets them as its follower.
     let index = |last: Option<LogId>| last.map(|id| id.index());
-    let has_more = |it: &Other| matches!(it.told, SurveyAnswer::Free { last } if last > view.last && index(last) > index(view.last));
-    if view.lost_for < CATCH_UP_MAX
+    let has_more = |it: &PeerStatus| matches!(it.answer, SurveyAnswer::Free { last } if last > view.last && index(last) > index(view.last));
+    if view.lost_for < CATCH_UP_TIMEOUT
         && let Some((id, _)) = living.iter().find(|(_, it)| has_more(it))
     {
         return Action::Halt(format!(
             "the majority is dead, and this node catches up with node {id}"
         ));
     }
-    let free = living.iter().filter(|(_, other)| matches!(other.told, SurveyAnswer::Free { .. }));
+    let free = living.iter().filter(|(_, other)| matches!(other.answer, SurveyAnswer::Free { .. }));
     let free: Vec<_> = free.map(|(id, _)| **id).collect();
     if free.is_empty() { Action::Reform } else { Action::Collect(free) }
 }

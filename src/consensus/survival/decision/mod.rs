@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 pub(crate) use self::wait::Wait;
-use super::probe::{Report, is_one_machine};
+use super::probe::{Report, is_same_machine};
 use crate::consensus::replica::history::{History, Origin};
 use crate::consensus::replica::record::{Kind, Record, newest};
 use crate::ids::{NodeId, Placement};
@@ -29,7 +29,7 @@ pub(crate) struct Peer {
 /// Everything that the decision depends on.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
-    pub(crate) own: Peer,
+    pub(crate) local: Peer,
     pub(crate) others: Vec<Peer>,
     /// The nodes that gossip shows alive.
     pub(crate) living: BTreeSet<NodeId>,
@@ -71,7 +71,7 @@ pub(crate) struct Plan {
 }
 
 pub(crate) fn decide(view: &View) -> Verdict {
-    if view.own.report.leader.is_some() {
+    if view.local.report.leader.is_some() {
         return decide_with_leader(view);
     }
     let serving = view.serving();
@@ -98,12 +98,12 @@ pub(crate) fn decide(view: &View) -> Verdict {
 }
 
 fn decide_with_leader(view: &View) -> Verdict {
-    let (own, history) = (&view.own.report, view.own.report.history());
-    if let Some(other) = view.serving().filter(|other| prevails(other, own)) {
+    let (ours, history) = (&view.local.report, view.local.report.history());
+    if let Some(other) = view.serving().filter(|other| prevails(other, ours)) {
         return Verdict::Join(other.history());
     }
     let has_better = |peer: &&Peer| {
-        peer.report.formation != own.formation && peer.copies().any(|it| view.beats(it, own))
+        peer.report.formation != ours.formation && peer.copies().any(|it| view.beats(it, ours))
     };
     match view.others.iter().find(has_better) {
         Some(peer) if history.is_provisional() => {
@@ -138,14 +138,15 @@ fn decide_for_lineage(
     if view.can_elect(base) {
         return Some(Verdict::Wait(Wait::Election));
     }
-    let leads: Vec<_> = records.iter().copied().filter(|it| view.leads_beyond(it, base)).collect();
+    let frontier: Vec<_> =
+        records.iter().copied().filter(|it| view.may_be_ahead(it, base)).collect();
     let mut missing = BTreeMap::new();
-    for lead in &leads {
-        let holders = lead.position.holders.iter();
-        missing.extend(holders.filter(|it| !view.accounts_for(it, lead.kind)).cloned());
+    for record in &frontier {
+        let holders = record.position.holders.iter();
+        missing.extend(holders.filter(|it| !view.accounts_for(it, record.kind)).cloned());
     }
     // Where copies or records were destroyed, any other node may have the newest state.
-    let is_in_doubt = top.compare(base).is_gt() || is_forgotten(&leads, records);
+    let is_in_doubt = top.compare(base).is_gt() || has_lost_records(&frontier, records);
     if is_in_doubt && missing.is_empty() {
         missing
             .extend(view.sessions.iter().filter(|it| !view.accounts_for(it, Kind::Log)).cloned());
@@ -159,7 +160,7 @@ fn decide_for_lineage(
         None
     };
     let is_branch = is_in_doubt || wait.is_some();
-    if is_branch && view.own.report.is_pinned {
+    if is_branch && view.local.report.is_pinned {
         return Some(Verdict::Wait(wait.unwrap_or(Wait::Operator)));
     }
     if let Some(wait) = wait.filter(|_| !view.is_forced && (is_running || !view.is_expired)) {
@@ -170,29 +171,29 @@ fn decide_for_lineage(
         |it: &Peer| if is_running { it.report.may_vote } else { it.report.may_bootstrap };
     Some(if !view.peers().any(may_lead) {
         Verdict::Wait(Wait::Voter)
-    } else if owner.node != view.own.node {
+    } else if owner.node != view.local.node {
         let (node, placement) = (owner.node, owner.placement.clone());
         Verdict::Wait(Wait::Owner { node, placement, is_stored: copy.is_stored() })
     } else {
-        let epoch = leads.iter().map(|it| it.formation().epoch).max().unwrap_or_default();
+        let epoch = frontier.iter().map(|it| it.formation().epoch).max().unwrap_or_default();
         Verdict::Resume(Box::new(Plan { copy: copy.clone(), epoch, is_branch }))
     })
 }
 
 /// Returns whether half of the voters of some lead have left no record. Nothing then says where the
 /// votes went.
-fn is_forgotten(leads: &[&Record], records: &[&Record]) -> bool {
-    let is_lost = |lead: &Record, voters: &BTreeSet<NodeId>| {
+fn has_lost_records(frontier: &[&Record], records: &[&Record]) -> bool {
+    let is_lost = |record: &Record, voters: &BTreeSet<NodeId>| {
         let counts = |it: &Record| {
-            lead.kind == Kind::Promise
-                || it.has_position() && it.formation().branch() == lead.formation().branch()
+            record.kind == Kind::Promise
+                || it.has_position() && it.formation().branch() == record.formation().branch()
         };
         let is_known = |node: &&NodeId| records.iter().any(|it| it.node == **node && counts(it));
         voters.iter().filter(is_known).count() <= voters.len() / 2
     };
     // In the files of release 0.3.0, a journal names no voters, nor does the state of the last node.
-    leads.iter().all(|it| it.position.voters.is_empty() && it.formation().is_some())
-        || leads.iter().any(|lead| lead.position.voters.iter().any(|it| is_lost(lead, it)))
+    frontier.iter().all(|it| it.position.voters.is_empty() && it.formation().is_some())
+        || frontier.iter().any(|record| record.position.voters.iter().any(|it| is_lost(record, it)))
 }
 
 impl Peer {
@@ -207,30 +208,30 @@ impl Peer {
 
 impl View {
     pub(crate) fn peers(&self) -> impl Iterator<Item = &Peer> {
-        self.others.iter().chain([&self.own])
+        self.others.iter().chain([&self.local])
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = &Record> {
         self.peers().flat_map(Peer::records)
     }
 
-    fn answers(&self, node: NodeId) -> bool {
+    fn has_replied(&self, node: NodeId) -> bool {
         self.peers().any(|it| it.node == node)
     }
 
     /// Returns whether this node may go to `history`. A pinned node leaves only an obsolete branch.
     fn may_enter(&self, history: &History) -> bool {
-        let own = self.own.report.history();
-        !self.own.report.is_pinned
-            || history.formation.branch() == own.formation.branch()
-            || history.replaces(&own)
+        let ours = self.local.report.history();
+        !self.local.report.is_pinned
+            || history.formation.branch() == ours.formation.branch()
+            || history.replaces(&ours)
     }
 
     /// Returns the best cluster that has a leader, as one of its members reports it.
     fn serving(&self) -> Option<&Report> {
         let reports = self.others.iter().map(|it| &it.report);
-        let led = reports.filter(|it| it.leader.is_some() && self.may_enter(&it.history()));
-        led.reduce(|best, it| if prevails(it, best) { it } else { best })
+        let serving = reports.filter(|it| it.leader.is_some() && self.may_enter(&it.history()));
+        serving.reduce(|best, it| if prevails(it, best) { it } else { best })
     }
 
     /// Returns whether a cluster with a leader has to yield to a copy without one.
@@ -249,8 +250,8 @@ impl View {
     /// Returns whether enough members of the incarnation of `copy` run to elect a leader.
     fn can_elect(&self, copy: &Record) -> bool {
         let is_log = |it: &&Record| {
-            let (own, other) = (it.formation(), copy.formation());
-            it.kind == Kind::Log && own.branch() == other.branch() && own.epoch == other.epoch
+            let (ours, other) = (it.formation(), copy.formation());
+            it.kind == Kind::Log && ours.branch() == other.branch() && ours.epoch == other.epoch
         };
         let logs: Vec<_> = self.records().filter(is_log).collect();
         let last = newest(logs.iter().copied().filter(|it| !it.position.voters.is_empty()));
@@ -265,11 +266,12 @@ impl View {
     }
 
     /// Returns whether the holders of `record` may have more than `base`.
-    fn leads_beyond(&self, record: &Record, base: &Record) -> bool {
+    fn may_be_ahead(&self, record: &Record, base: &Record) -> bool {
         let is_later = record.formation().epoch > base.formation().epoch;
         if record.kind == Kind::Promise {
             // A holder that answers says itself what came of the promise.
-            return is_later && !record.position.holders.iter().all(|(it, _)| self.answers(*it));
+            return is_later
+                && !record.position.holders.iter().all(|(it, _)| self.has_replied(*it));
         }
         // A copy of an earlier release names no holders, so older records stand in.
         is_later || record.compare(base).is_ge() || base.position.voters.is_empty()
@@ -278,7 +280,7 @@ impl View {
     /// Returns whether a holder answers, or has ended on a machine that answers for it. `kind` is
     /// that of the record which names it.
     fn accounts_for(&self, (node, placement): &(NodeId, Placement), kind: Kind) -> bool {
-        if self.answers(*node) {
+        if self.has_replied(*node) {
             return true;
         }
         if self.records().any(|it| it.node == *node && it.kind == Kind::Durable) {
@@ -289,14 +291,14 @@ impl View {
         {
             return is_dead;
         }
-        let is_back = self.peers().any(|it| is_one_machine(&it.placement, placement));
+        let is_back = self.peers().any(|it| is_same_machine(&it.placement, placement));
         if self.dead.contains(node) {
-            return is_back || !self.own.report.keeps_journals;
+            return is_back || !self.local.report.keeps_journals;
         }
         // After a full stop, nobody knows the boot that the holder ran in. Neither does a member that
         // has joined a halted fleet.
         let are_all_new =
-            self.own.report.keeps_journals && self.peers().all(|it| !it.report.is_current);
+            self.local.report.keeps_journals && self.peers().all(|it| !it.report.is_current);
         is_back && (kind != Kind::Log || are_all_new) && !self.living.contains(node)
     }
 

@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use crate::ids::{NodeId, Placement};
 
 /// Maximum number of machines that a text names.
-const NAMED_MAX: usize = 5;
-const RECOVER: &str = "If they are gone for good, run `quorate recover`";
+const LISTED_MAX: usize = 5;
+const RECOVER_HINT: &str = "If they are gone for good, run `quorate recover`";
 
 /// Why a node does not serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,8 +40,8 @@ fn machine(placement: &Placement) -> String {
 
 fn list(names: impl Iterator<Item = String>) -> String {
     let names: BTreeSet<_> = names.collect();
-    let more = (names.len() > NAMED_MAX).then(|| format!("{} more", names.len() - NAMED_MAX));
-    names.into_iter().take(NAMED_MAX).chain(more).collect::<Vec<_>>().join(", ")
+    let more = (names.len() > LISTED_MAX).then(|| format!("{} more", names.len() - LISTED_MAX));
+    names.into_iter().take(LISTED_MAX).chain(more).collect::<Vec<_>>().join(", ")
 }
 
 impl fmt::Display for Wait {
@@ -58,7 +58,9 @@ impl fmt::Display for Wait {
             Self::Voter => {
                 return f.write_str("no node may vote or bootstrap: start a node that may");
             }
-            Self::Operator => return write!(f, "most voters have lost their state. {RECOVER}"),
+            Self::Operator => {
+                return write!(f, "most voters have lost their state. {RECOVER_HINT}");
+            }
             Self::Outranked(placement) => {
                 let owner = machine(placement);
                 return write!(
@@ -73,7 +75,7 @@ impl fmt::Display for Wait {
         };
         write!(
             f,
-            "waiting for {names}, which may have a newer state: start the processes there, or mend the network. {RECOVER}; {end}"
+            "waiting for {names}, which may have a newer state: start the processes there, or mend the network. {RECOVER_HINT}; {end}"
         )
     }
 }

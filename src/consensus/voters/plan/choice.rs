@@ -6,45 +6,50 @@
 
 use std::cmp::Reverse;
 
-use super::view::{Life, Nodes, View};
+use super::view::{Liveness, Nodes, View};
 use crate::ids::NodeId;
 
 /// How many voters there should be when `live` nodes can vote: the target, or the largest odd number below; two while
 /// there are just two, so that neither's death loses what was acknowledged.
-pub(super) const fn size(live: usize, target: usize) -> usize {
-    let most = if live < target { live } else { target };
-    if most <= 2 { most } else { most - (most + 1) % 2 }
+pub(super) const fn voter_count(live: usize, target: usize) -> usize {
+    let limit = if live < target { live } else { target };
+    if limit <= 2 { limit } else { limit - (limit + 1) % 2 }
 }
 
 /// Who should vote, when votes can move to `candidates`; the present voters when no other set is better.
-pub(super) fn goal(view: &View, now: &Nodes, candidates: &Nodes) -> Nodes {
-    let is_leaving = now.iter().any(|id| view.is_leaving(*id));
-    let goal = without(view, now, candidates, Life::Silent);
+pub(super) fn goal(view: &View, current: &Nodes, candidates: &Nodes) -> Nodes {
+    let is_leaving = current.iter().any(|id| view.is_leaving(*id));
+    let goal = goal_keeping(view, current, candidates, Liveness::Silent);
     if view.has_quorum(&goal) || !is_leaving {
         return goal;
     }
     // One that is silent cannot vote for a leaver to go.
-    let goal = without(view, now, candidates, Life::Answers);
-    if view.has_quorum(&goal) { goal } else { now.clone() }
+    let goal = goal_keeping(view, current, candidates, Liveness::Responsive);
+    if view.has_quorum(&goal) { goal } else { current.clone() }
 }
 
 /// As [`goal`], with no voter that is deader than `at_most`.
-fn without(view: &View, now: &Nodes, candidates: &Nodes, at_most: Life) -> Nodes {
-    let is_staying = |id: &NodeId| view.life(*id) <= at_most && !view.is_leaving(*id);
-    let staying: Nodes = now.iter().copied().filter(is_staying).collect();
-    let size = size(staying.len() + candidates.len(), view.target);
+fn goal_keeping(view: &View, current: &Nodes, candidates: &Nodes, at_most: Liveness) -> Nodes {
+    let is_staying = |id: &NodeId| view.liveness(*id) <= at_most && !view.is_leaving(*id);
+    let staying: Nodes = current.iter().copied().filter(is_staying).collect();
+    let size = voter_count(staying.len() + candidates.len(), view.target);
     let goal = choose(view, &staying, candidates, size);
-    let has_dead = now.iter().any(|id| view.life(*id) == Life::Dead);
-    let is_leaving = now.iter().any(|id| view.is_leaving(*id));
+    let has_dead = current.iter().any(|id| view.liveness(*id) == Liveness::Dead);
+    let is_leaving = current.iter().any(|id| view.is_leaving(*id));
     // A dead voter that no node replaces still makes the others a majority of more: dropping it
     // must gain something.
-    let is_gain =
-        size == view.target || view.bears(&goal) > view.bears(now) || is_pair(view, &goal);
-    if goal.is_empty() || has_dead && !is_leaving && !is_gain { now.clone() } else { goal }
+    let is_improvement = size == view.target
+        || view.fault_tolerance(&goal) > view.fault_tolerance(current)
+        || is_takeover_pair(view, &goal);
+    if goal.is_empty() || has_dead && !is_leaving && !is_improvement {
+        current.clone()
+    } else {
+        goal
+    }
 }
 
 /// Tells whether these are two voters of which either can go on without the other; see `survival::takeover`.
-fn is_pair(view: &View, voters: &Nodes) -> bool {
+fn is_takeover_pair(view: &View, voters: &Nodes) -> bool {
     voters.len() == 2 && *voters == view.neighbours
 }
 
@@ -54,7 +59,13 @@ fn choose(view: &View, staying: &Nodes, candidates: &Nodes, size: usize) -> Node
     while chosen.len() > size {
         let worst = chosen.iter().copied().filter(|id| *id != view.leader).max_by_key(|id| {
             let others = excluding(&chosen, *id);
-            (view.life(*id), view.distance(*id), shares(view, *id, &others), view.session(*id), *id)
+            (
+                view.liveness(*id),
+                view.distance(*id),
+                colocation(view, *id, &others),
+                view.session(*id),
+                *id,
+            )
         });
         match worst {
             Some(worst) => chosen.remove(&worst),
@@ -62,7 +73,7 @@ fn choose(view: &View, staying: &Nodes, candidates: &Nodes, size: usize) -> Node
         };
     }
     while chosen.len() < size {
-        match next(view, &chosen, candidates) {
+        match best_candidate(view, &chosen, candidates) {
             Some(best) => chosen.insert(best),
             None => break,
         };
@@ -71,15 +82,15 @@ fn choose(view: &View, staying: &Nodes, candidates: &Nodes, size: usize) -> Node
 }
 
 /// The candidate that adds most to `chosen`: near the fleet, on a zone and host of its own, up to date, longest there.
-pub(super) fn next(view: &View, chosen: &Nodes, candidates: &Nodes) -> Option<NodeId> {
+pub(super) fn best_candidate(view: &View, chosen: &Nodes, candidates: &Nodes) -> Option<NodeId> {
     let free = candidates.difference(chosen).copied();
     free.min_by_key(|id| {
         let is_learner = view.learners.contains(id);
         (
             view.distance(*id),
-            shares(view, *id, chosen),
+            colocation(view, *id, chosen),
             !is_learner,
-            !view.is_near(*id),
+            !view.is_caught_up(*id),
             view.session(*id),
             *id,
         )
@@ -88,31 +99,32 @@ pub(super) fn next(view: &View, chosen: &Nodes, candidates: &Nodes) -> Option<No
 
 /// The present voters with one of them swapped for a candidate, if their votes then stand nearer to the fleet, or on more zones or
 /// hosts. Only while all is calm.
-pub(super) fn better(view: &View, now: &Nodes, candidates: &Nodes) -> Option<Nodes> {
-    let is_calm = |id: &NodeId| view.life(*id) == Life::Answers && !view.is_leaving(*id);
+pub(super) fn best_swap(view: &View, current: &Nodes, candidates: &Nodes) -> Option<Nodes> {
+    let is_healthy =
+        |id: &NodeId| view.liveness(*id) == Liveness::Responsive && !view.is_leaving(*id);
     let is_settled = |id: &NodeId| view.nodes.get(id).is_some_and(|node| node.is_settled);
-    let flaws_now = flaws(view, now);
-    if flaws_now == ((0, 0), (0, 0)) || !now.iter().all(is_calm) {
+    let current_cost = placement_cost(view, current);
+    if current_cost == ((0, 0), (0, 0)) || !current.iter().all(is_healthy) {
         return None;
     }
     let settled: Vec<_> = candidates.iter().copied().filter(is_settled).collect();
-    let movable: Vec<_> = now.iter().copied().filter(|id| *id != view.leader).collect();
+    let movable: Vec<_> = current.iter().copied().filter(|id| *id != view.leader).collect();
     let swaps = movable.iter().flat_map(|out| settled.iter().map(move |new| (*out, *new)));
     let swap = |(out, new): (NodeId, NodeId)| {
-        let mut voters = excluding(now, out);
+        let mut voters = excluding(current, out);
         voters.insert(new);
         let is_learner = view.learners.contains(&new);
-        let key = (flaws(view, &voters), !is_learner, view.session(new), new);
+        let key = (placement_cost(view, &voters), !is_learner, view.session(new), new);
         (key, Reverse(view.session(out)), out, voters)
     };
     let (key, _, _, voters) = swaps.map(swap).min()?;
-    (key.0 < flaws_now).then_some(voters)
+    (key.0 < current_cost).then_some(voters)
 }
 
 /// How many voters are far away, and how crowded they stand. Smaller is better.
-fn flaws(view: &View, voters: &Nodes) -> ((usize, usize), (usize, usize)) {
-    let far = voters.iter().map(|id| view.distance(*id));
-    (far.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1)), crowding(view, voters))
+fn placement_cost(view: &View, voters: &Nodes) -> ((usize, usize), (usize, usize)) {
+    let distances = voters.iter().map(|id| view.distance(*id));
+    (distances.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1)), crowding(view, voters))
 }
 
 fn excluding(nodes: &Nodes, id: NodeId) -> Nodes {
@@ -120,12 +132,12 @@ fn excluding(nodes: &Nodes, id: NodeId) -> Nodes {
 }
 
 /// With how many of `others` a node shares its zone, and its host.
-fn shares(view: &View, id: NodeId, others: &Nodes) -> (usize, usize) {
+fn colocation(view: &View, id: NodeId, others: &Nodes) -> (usize, usize) {
     let Some(node) = view.nodes.get(&id) else {
         return (0, 0);
     };
-    let known = others.iter().filter(|other| **other != id).filter_map(|id| view.nodes.get(id));
-    known.fold((0, 0), |(zones, hosts), other| {
+    let peers = others.iter().filter(|other| **other != id).filter_map(|id| view.nodes.get(id));
+    peers.fold((0, 0), |(zones, hosts), other| {
         let is_same_zone = other.zone == node.zone;
         let same_zone = usize::from(is_same_zone && !node.zone.is_empty());
         let same_host =
@@ -138,6 +150,6 @@ fn shares(view: &View, id: NodeId, others: &Nodes) -> (usize, usize) {
 pub(super) fn crowding(view: &View, voters: &Nodes) -> (usize, usize) {
     voters
         .iter()
-        .map(|id| shares(view, *id, voters))
+        .map(|id| colocation(view, *id, voters))
         .fold((0, 0), |sum, (zones, hosts)| (sum.0 + zones, sum.1 + hosts))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::ids::{NodeId, SessionId};
 
 /// A node that was silent for longer does not count when a quorum is needed.
-const ANSWERS: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a drain is known before it moves a vote. Processes that are stopped together hear of
 /// each other within this time, and do not pass the lead around.
 const DRAIN_DELAY: Duration = Duration::from_millis(250);
@@ -16,7 +16,7 @@ pub(crate) type Nodes = BTreeSet<NodeId>;
 
 /// A node as the leader sees it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Standing {
+pub(crate) struct NodeView {
     /// The host it runs on; empty if unknown.
     pub(crate) host: String,
     /// The zone of the host; empty if unknown.
@@ -36,11 +36,11 @@ pub(crate) struct Standing {
     /// Whether it has been there for so long that moving a vote to it is worth while.
     pub(crate) is_settled: bool,
     /// Whether its log is close to the end of the leader's.
-    pub(crate) is_near: bool,
+    pub(crate) is_caught_up: bool,
     /// Whether it had its chance to catch up and did not.
     pub(crate) is_slow: bool,
     /// Whether it has been without a session for so long that none will come.
-    pub(crate) is_stranger: bool,
+    pub(crate) is_abandoned: bool,
     /// Whether it is reached elsewhere than the group knows.
     pub(crate) is_moved: bool,
     /// Whether it is in another region than most of the fleet.
@@ -59,7 +59,7 @@ pub(crate) struct View {
     /// Who takes part in the group without a vote.
     pub(crate) learners: Nodes,
     /// Every known node, voters and learners included.
-    pub(crate) nodes: BTreeMap<NodeId, Standing>,
+    pub(crate) nodes: BTreeMap<NodeId, NodeView>,
     /// The voters that live on this host and keep their data in memory. Empty until a voter has been silent for `replace_after`.
     pub(crate) neighbours: Nodes,
     /// How many voters there shall be.
@@ -70,8 +70,8 @@ pub(crate) struct View {
 
 /// What is known of the life of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Life {
-    Answers,
+pub(crate) enum Liveness {
+    Responsive,
     Silent,
     Dead,
 }
@@ -81,24 +81,26 @@ impl View {
     pub(crate) fn count_drains_as_leaves(&mut self) {
         // A voter that really leaves cannot wait for a node to catch up.
         let is_urgent = self.configs.iter().flatten().any(|id| self.is_leaving(*id));
-        let one_stays = self.nodes.iter().any(|(id, node)| {
+        let has_successor = self.nodes.iter().any(|(id, node)| {
             let stays = node.session.is_some() && node.leaving.or(node.draining).is_none();
-            let is_fit = self.life(*id) == Life::Answers && !node.is_slow;
-            stays && is_fit && (!is_urgent || self.is_near(*id))
+            let is_healthy = self.liveness(*id) == Liveness::Responsive && !node.is_slow;
+            stays && is_healthy && (!is_urgent || self.is_caught_up(*id))
         });
-        for node in self.nodes.values_mut().filter(|_| one_stays) {
+        for node in self.nodes.values_mut().filter(|_| has_successor) {
             node.leaving = node.leaving.or_else(|| node.draining?.checked_sub(DRAIN_DELAY));
         }
     }
 
-    pub(crate) fn life(&self, id: NodeId) -> Life {
+    pub(crate) fn liveness(&self, id: NodeId) -> Liveness {
         if id == self.leader {
-            return Life::Answers;
+            return Liveness::Responsive;
         }
         match self.nodes.get(&id) {
-            Some(node) if node.is_proven_dead || node.silence > self.replace_after => Life::Dead,
-            Some(node) if node.silence <= ANSWERS => Life::Answers,
-            Some(_) | None => Life::Silent,
+            Some(node) if node.is_proven_dead || node.silence > self.replace_after => {
+                Liveness::Dead
+            }
+            Some(node) if node.silence <= RESPONSE_TIMEOUT => Liveness::Responsive,
+            Some(_) | None => Liveness::Silent,
         }
     }
 
@@ -110,8 +112,8 @@ impl View {
         self.leaving_for(id).is_some()
     }
 
-    pub(crate) fn is_near(&self, id: NodeId) -> bool {
-        id == self.leader || self.nodes.get(&id).is_some_and(|node| node.is_near)
+    pub(crate) fn is_caught_up(&self, id: NodeId) -> bool {
+        id == self.leader || self.nodes.get(&id).is_some_and(|node| node.is_caught_up)
     }
 
     /// Whether a node is away from most of the fleet, and from the leader. Lower is better.
@@ -124,33 +126,33 @@ impl View {
         self.nodes.get(&id).and_then(|node| node.session)
     }
 
-    pub(crate) fn count(&self, nodes: &Nodes, at_most: Life) -> usize {
-        nodes.iter().filter(|id| self.life(**id) <= at_most).count()
+    pub(crate) fn count(&self, nodes: &Nodes, at_most: Liveness) -> usize {
+        nodes.iter().filter(|id| self.liveness(**id) <= at_most).count()
     }
 
     pub(crate) fn has_quorum(&self, voters: &Nodes) -> bool {
-        self.count(voters, Life::Answers) > voters.len() / 2
+        self.count(voters, Liveness::Responsive) > voters.len() / 2
     }
 
     /// How many of these voters may die from now on, one after the other, with a quorum left.
-    pub(crate) fn bears(&self, voters: &Nodes) -> usize {
-        self.count(voters, Life::Silent).saturating_sub(voters.len() / 2 + 1)
+    pub(crate) fn fault_tolerance(&self, voters: &Nodes) -> usize {
+        self.count(voters, Liveness::Silent).saturating_sub(voters.len() / 2 + 1)
     }
 
     /// Who could be given a vote.
     pub(crate) fn candidates(&self) -> Nodes {
         let voters = self.configs.last();
-        let may = |(id, node): &(&NodeId, &Standing)| {
+        let is_eligible = |(id, node): &(&NodeId, &NodeView)| {
             voters.is_none_or(|voters| !voters.contains(id))
-                && self.life(**id) == Life::Answers
+                && self.liveness(**id) == Liveness::Responsive
                 && node.session.is_some()
                 && node.leaving.is_none()
                 && !node.is_slow
         };
-        self.nodes.iter().filter(may).map(|(id, _)| *id).collect()
+        self.nodes.iter().filter(is_eligible).map(|(id, _)| *id).collect()
     }
 
-    pub(crate) fn moved(&self, voters: &Nodes) -> Option<NodeId> {
+    pub(crate) fn find_moved(&self, voters: &Nodes) -> Option<NodeId> {
         let is_moved = |id: &&NodeId| {
             **id != self.leader && self.nodes.get(id).is_some_and(|node| node.is_moved)
         };
@@ -158,14 +160,15 @@ impl View {
     }
 
     /// Whether a learner is there for nothing.
-    pub(crate) fn is_idle(&self, id: NodeId, wanted: &Nodes) -> bool {
+    pub(crate) fn is_unneeded(&self, id: NodeId, wanted: &Nodes) -> bool {
         let Some(node) = self.nodes.get(&id).filter(|_| !wanted.contains(&id)) else {
             return false;
         };
-        let is_gone = node.is_stranger || node.leaving.is_some() || self.life(id) == Life::Dead;
+        let is_gone =
+            node.is_abandoned || node.leaving.is_some() || self.liveness(id) == Liveness::Dead;
         match node.session {
             // One that is silent for a moment may be wanted the moment after.
-            Some(_) => self.life(id) == Life::Answers && node.leaving.is_none(),
+            Some(_) => self.liveness(id) == Liveness::Responsive && node.leaving.is_none(),
             None => is_gone,
         }
     }

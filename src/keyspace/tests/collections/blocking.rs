@@ -1,6 +1,6 @@
 //! Blocked clients: which one is served, with what, in which order, and when a wait ends unserved.
 
-use super::{ask, operation, show};
+use super::{operation, run, show};
 use crate::command::{Action, Command, Entry, ListCommand, Operation, Reply, Request};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
 use crate::keyspace::{Event, Keyspace, Limits};
@@ -44,11 +44,11 @@ impl Log {
         session: SessionId,
         request: Request,
     ) -> (String, Vec<String>) {
-        let (reply, served) = self.ask(session, request);
+        let (reply, served) = self.submit(session, request);
         (show(&reply), served)
     }
 
-    pub(crate) fn ask(&mut self, session: SessionId, request: Request) -> (Reply, Vec<String>) {
+    pub(crate) fn submit(&mut self, session: SessionId, request: Request) -> (Reply, Vec<String>) {
         let last =
             self.keyspace.sessions().get(&session).map_or(0, |session| session.last_serial());
         let (serial, requests) = (last + 1, vec![request]);
@@ -76,8 +76,8 @@ impl Log {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let (request, expected) = line.split_once(" => ").unwrap();
             let (reply, served) = self.run(ONE, request);
-            let shown = [vec![reply], served].concat().join(" | ");
-            assert_eq!(shown, expected, "{request}");
+            let actual = [vec![reply], served].concat().join(" | ");
+            assert_eq!(actual, expected, "{request}");
         }
     }
 
@@ -88,7 +88,7 @@ impl Log {
 }
 
 #[test]
-fn what_is_there_is_taken_at_once() {
+fn available_elements_are_popped_immediately() {
     Log::new().check(
         "RPUSH a 1 2 3 4 5 6 => 6
          BLPOP nokey a 0 => [\"a\" \"1\"]
@@ -102,17 +102,17 @@ fn what_is_there_is_taken_at_once() {
 }
 
 #[test]
-fn nobody_waits_in_a_transaction_or_outside_the_log() {
+fn commands_never_block_in_a_transaction_or_outside_the_log() {
     let mut log = Log::new();
     log.check(
         "BLPOP x 0 ; BRPOP x 0 ; BLMPOP 0 1 x LEFT ; BLMOVE x y LEFT LEFT 0 ; BRPOPLPUSH x y 0 => [nil[] nil[] nil[] nil nil]",
     );
-    assert_eq!(ask(&mut log.keyspace, "BLPOP x 0"), Reply::NilArray);
+    assert_eq!(run(&mut log.keyspace, "BLPOP x 0"), Reply::NilArray);
     assert_eq!(log.keyspace.waiting(), 0);
 }
 
 #[test]
-fn the_first_comer_is_first_and_an_element_goes_to_one() {
+fn waiters_get_distinct_elements_in_fifo_order() {
     let mut log = Log::new();
     log.check("BLPOP a b 0 => wait 1");
     assert_eq!(log.run(TWO, "BRPOP b a 0"), ("wait 2".to_owned(), vec![]));
@@ -127,7 +127,7 @@ fn the_first_comer_is_first_and_an_element_goes_to_one() {
 }
 
 #[test]
-fn a_transaction_is_whole_before_anybody_is_served() {
+fn waiters_are_served_after_the_whole_transaction() {
     Log::new().check(
         "BLPOP a b 0 => wait 1
          BLPOP b a 0 => wait 2
@@ -160,7 +160,7 @@ fn a_served_move_makes_another_list_ready() {
 
 /// The orders are those of Redis 7.0.15.
 #[test]
-fn lists_are_served_in_the_order_in_which_they_came_to_be() {
+fn lists_are_served_in_creation_order() {
     Log::new().check(
         "BLMOVE a b LEFT RIGHT 0 => wait 1
          BLPOP a 0 => wait 2
@@ -181,7 +181,7 @@ fn lists_are_served_in_the_order_in_which_they_came_to_be() {
 }
 
 #[test]
-fn a_key_of_another_type_serves_nobody_until_it_is_a_list() {
+fn waiters_stay_blocked_until_the_key_is_a_list() {
     Log::new().check(
         "BLPOP x 0 => wait 1
          SADD x 1 => 1
@@ -237,7 +237,7 @@ fn waits_end_with_their_session() {
 }
 
 #[test]
-fn words_of_blocking_commands_are_checked_in_the_order_of_redis() {
+fn arguments_are_validated_in_redis_order() {
     super::check(
         "BLPOP nokey abc => -ERR timeout is not a float or out of range
          BLPOP nokey -1 => -ERR timeout is negative
@@ -252,7 +252,7 @@ fn words_of_blocking_commands_are_checked_in_the_order_of_redis() {
 }
 
 #[test]
-fn the_timeout_is_kept_for_whoever_serves_the_client() {
+fn parsed_command_exposes_its_timeout() {
     for (line, millis) in [("BLPOP x 1.5", Some(1500)), ("BLPOP x 0", None), ("LPOP x", None)] {
         let Command::List(command) = operation(line).unwrap().command else { panic!() };
         assert_eq!(command.timeout().map(|timeout| timeout.as_millis()), millis, "{line}");

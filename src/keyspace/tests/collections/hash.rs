@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::{ask, check, show};
+use super::{check, run, show};
 use crate::command::Reply;
 use crate::keyspace::{Keyspace, Limits};
 
 #[test]
-fn fields_come_and_go() {
+fn set_get_and_delete_fields() {
     check(
         "HSET h f1 v1 f2 v2 => 2
          HSET h f1 v1b => 0
@@ -53,7 +53,7 @@ fn fields_come_and_go() {
 }
 
 #[test]
-fn numbers_in_fields_are_added_to() {
+fn increment_fields() {
     check(
         "HINCRBY h n 5 => 5
          HINCRBY h n -3 => 2
@@ -84,7 +84,7 @@ fn numbers_in_fields_are_added_to() {
 }
 
 #[test]
-fn random_fields_are_given_within_bounds() {
+fn hrandfield_respects_count_limits() {
     check(
         "HSET one f v => 1
          HRANDFIELD one => \"f\"
@@ -110,7 +110,7 @@ fn random_fields_are_given_within_bounds() {
 #[test]
 fn each_key_must_hold_a_hash() {
     let mut keyspace = Keyspace::new(Limits::default());
-    ask(&mut keyspace, "SADD s x");
+    run(&mut keyspace, "SADD s x");
     for request in [
         "HSET s f v",
         "HGET s f",
@@ -129,7 +129,7 @@ fn each_key_must_hold_a_hash() {
         "HRANDFIELD s",
         "HRANDFIELD s 2",
     ] {
-        let reply = show(&ask(&mut keyspace, request));
+        let reply = show(&run(&mut keyspace, request));
         assert!(reply.starts_with("-WRONGTYPE"), "{request}: {reply}");
     }
 }
@@ -143,29 +143,29 @@ proptest! {
         let mut keyspace = Keyspace::new(Limits::default());
         let mut model: BTreeMap<String, i64> = BTreeMap::new();
         for (step, field, number) in &steps {
-            let there = model.contains_key(field);
+            let exists = model.contains_key(field);
             let (request, expected) = match step {
                 0 => {
                     model.insert(field.clone(), *number);
-                    (format!("HSET h {field} {number}"), i64::from(!there))
+                    (format!("HSET h {field} {number}"), i64::from(!exists))
                 }
                 1 => {
                     model.entry(field.clone()).or_insert(*number);
-                    (format!("HSETNX h {field} {number}"), i64::from(!there))
+                    (format!("HSETNX h {field} {number}"), i64::from(!exists))
                 }
                 2 => {
                     model.remove(field);
-                    (format!("HDEL h {field} z"), i64::from(there))
+                    (format!("HDEL h {field} z"), i64::from(exists))
                 }
                 3 => {
                     let sum = model.entry(field.clone()).or_insert(0);
                     *sum += number;
                     (format!("HINCRBY h {field} {number}"), *sum)
                 }
-                _ => (format!("HEXISTS h {field}"), i64::from(there)),
+                _ => (format!("HEXISTS h {field}"), i64::from(exists)),
             };
-            prop_assert_eq!(ask(&mut keyspace, &request), Reply::Integer(expected), "{}", request);
-            let Reply::Map(words) = ask(&mut keyspace, "HGETALL h") else { panic!("not a map") };
+            prop_assert_eq!(run(&mut keyspace, &request), Reply::Integer(expected), "{}", request);
+            let Reply::Map(words) = run(&mut keyspace, "HGETALL h") else { panic!("not a map") };
             let pairs: BTreeMap<_, _> =
                 words.chunks(2).map(|pair| (show(&pair[0]), show(&pair[1]))).collect();
             let expected: BTreeMap<_, _> = model

@@ -2,14 +2,14 @@
 
 use proptest::prelude::*;
 
-use super::{ask, check, show};
+use super::{check, run, show};
 use crate::command::Reply;
 use crate::keyspace::{Keyspace, Limits};
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
 #[test]
-fn elements_are_put_and_taken() {
+fn push_and_pop() {
     check(
         "RPUSH l a b c => 3
          LPUSH l y z => 5
@@ -83,7 +83,7 @@ fn elements_are_found_and_changed_by_index() {
 }
 
 #[test]
-fn elements_are_inserted_removed_and_looked_for() {
+fn insert_remove_and_find_elements() {
     check(
         "RPUSH l a b c a b => 5
          LINSERT l BEFORE b B => 6
@@ -165,7 +165,7 @@ fn elements_are_moved_between_lists() {
 #[test]
 fn each_key_must_hold_a_list() {
     let mut keyspace = Keyspace::new(Limits::default());
-    ask(&mut keyspace, "SADD s x");
+    run(&mut keyspace, "SADD s x");
     for request in [
         "LPUSH s x",
         "LPUSHX s x",
@@ -187,7 +187,7 @@ fn each_key_must_hold_a_list() {
         "BLMPOP 1 1 s LEFT",
         "BLMOVE s l LEFT LEFT 1",
     ] {
-        assert_eq!(show(&ask(&mut keyspace, request)), WRONG_TYPE, "{request}");
+        assert_eq!(show(&run(&mut keyspace, request)), WRONG_TYPE, "{request}");
     }
 }
 
@@ -217,7 +217,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// The request of a step, after the same was done to a plain vector, the slow way.
-fn take_step(model: &mut Vec<u8>, step: &Step) -> String {
+fn apply_step(model: &mut Vec<u8>, step: &Step) -> String {
     let len = i64::try_from(model.len()).unwrap();
     let side = |left: &bool| if *left { "LEFT" } else { "RIGHT" };
     match step {
@@ -237,39 +237,38 @@ fn take_step(model: &mut Vec<u8>, step: &Step) -> String {
             format!("{}POP l {count}", if *left { "L" } else { "R" })
         }
         Step::Set(index, value) => {
-            let place = if *index < 0 { len + index } else { *index };
-            if let Some(there) = usize::try_from(place).ok().and_then(|place| model.get_mut(place))
-            {
-                *there = *value;
+            let pos = if *index < 0 { len + index } else { *index };
+            if let Some(item) = usize::try_from(pos).ok().and_then(|pos| model.get_mut(pos)) {
+                *item = *value;
             }
             format!("LSET l {index} {value}")
         }
         Step::Insert(after, pivot, value) => {
-            if let Some(place) = model.iter().position(|there| there == pivot) {
-                model.insert(place + usize::from(*after), *value);
+            if let Some(pos) = model.iter().position(|item| item == pivot) {
+                model.insert(pos + usize::from(*after), *value);
             }
             format!("LINSERT l {} {pivot} {value}", if *after { "AFTER" } else { "BEFORE" })
         }
         Step::Remove(count, value) => {
-            let places = (0..model.len()).filter(|place| model[*place] == *value);
-            let mut places: Vec<_> = places.collect();
-            let most = usize::try_from(count.unsigned_abs()).unwrap();
+            let positions = (0..model.len()).filter(|pos| model[*pos] == *value);
+            let mut positions: Vec<_> = positions.collect();
+            let limit = usize::try_from(count.unsigned_abs()).unwrap();
             match count.signum() {
-                1 => places.truncate(most),
-                -1 => drop(places.drain(..places.len().saturating_sub(most))),
+                1 => positions.truncate(limit),
+                -1 => drop(positions.drain(..positions.len().saturating_sub(limit))),
                 _ => {}
             }
-            for place in places.into_iter().rev() {
-                model.remove(place);
+            for pos in positions.into_iter().rev() {
+                model.remove(pos);
             }
             format!("LREM l {count} {value}")
         }
         Step::Trim(from, to) => {
             let absolute = |index: i64| if index < 0 { len + index } else { index };
-            let mut place = 0;
+            let mut pos = 0;
             model.retain(|_| {
-                place += 1;
-                (absolute(*from)..=absolute(*to)).contains(&(place - 1))
+                pos += 1;
+                (absolute(*from)..=absolute(*to)).contains(&(pos - 1))
             });
             format!("LTRIM l {from} {to}")
         }
@@ -292,20 +291,20 @@ proptest! {
         let mut keyspace = Keyspace::new(Limits::default());
         let mut model = Vec::new();
         for step in &steps {
-            let request = take_step(&mut model, step);
-            ask(&mut keyspace, &request);
+            let request = apply_step(&mut model, step);
+            run(&mut keyspace, &request);
             let expected: Vec<_> = model.iter().map(|value| format!("\"{value}\"")).collect();
-            let all = show(&ask(&mut keyspace, "LRANGE l 0 -1"));
+            let all = show(&run(&mut keyspace, "LRANGE l 0 -1"));
             prop_assert_eq!(all, format!("[{}]", expected.join(" ")), "{}", request);
             let len = i64::try_from(model.len()).unwrap();
             let absolute = |index: i64| if index < 0 { len + index } else { index };
-            let shown = (absolute(range.0).max(0)..=absolute(range.1).min(len - 1))
-                .filter_map(|place| expected.get(usize::try_from(place).ok()?))
+            let in_range = (absolute(range.0).max(0)..=absolute(range.1).min(len - 1))
+                .filter_map(|pos| expected.get(usize::try_from(pos).ok()?))
                 .cloned()
                 .collect::<Vec<_>>();
-            let part = show(&ask(&mut keyspace, &format!("LRANGE l {} {}", range.0, range.1)));
-            prop_assert_eq!(part, format!("[{}]", shown.join(" ")));
-            let reply = ask(&mut keyspace, "LLEN l");
+            let part = show(&run(&mut keyspace, &format!("LRANGE l {} {}", range.0, range.1)));
+            prop_assert_eq!(part, format!("[{}]", in_range.join(" ")));
+            let reply = run(&mut keyspace, "LLEN l");
             prop_assert_eq!(reply, Reply::Integer(len));
         }
     }

@@ -6,11 +6,11 @@
 
 mod blocking;
 mod hash;
+mod invariants;
 mod list;
-mod promises;
+mod scan;
 mod set;
 mod unconfirmed;
-mod walk;
 
 use bytes::Bytes;
 
@@ -61,7 +61,7 @@ pub(crate) fn operation(line: &str) -> Result<Operation, Error> {
 }
 
 /// Asks one request, outside any session.
-pub(crate) fn ask(keyspace: &mut Keyspace, line: &str) -> Reply {
+pub(crate) fn run(keyspace: &mut Keyspace, line: &str) -> Reply {
     match operation(line) {
         Ok(operation) => keyspace.apply_request(Timestamp::ZERO, &Request::One(operation)),
         Err(error) => Reply::Error(error),
@@ -79,6 +79,6 @@ pub(crate) fn check(script: &str) {
             let reply = keyspace.read(Timestamp::ZERO, &operation);
             assert_eq!(show(&reply), expected, "{request} as a read");
         }
-        assert_eq!(show(&ask(&mut keyspace, request)), expected, "{request}");
+        assert_eq!(show(&run(&mut keyspace, request)), expected, "{request}");
     }
 }

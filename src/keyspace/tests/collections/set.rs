@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::{ask, check};
+use super::{check, run};
 use crate::command::Reply;
 use crate::keyspace::{Keyspace, Limits};
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
 #[test]
-fn members_come_and_go() {
+fn add_and_remove_members() {
     check(
         "SADD s a b c => 3
          SADD s a d => 1
@@ -95,7 +95,7 @@ fn sets_are_combined() {
 }
 
 #[test]
-fn random_members_are_given_within_bounds() {
+fn srandmember_and_spop_respect_count_limits() {
     check(
         "SPOP nokey => nil
          SPOP nokey 2 => {}
@@ -130,10 +130,10 @@ fn spop_takes_each_member_once() {
         let mut keyspace = Keyspace::new(Limits::default());
         let prefix = if numbers { "" } else { "m" };
         let all: Vec<_> = (0..size).map(|n| format!("{prefix}{n}")).collect();
-        ask(&mut keyspace, &format!("SADD s {}", all.join(" ")));
+        run(&mut keyspace, &format!("SADD s {}", all.join(" ")));
         let mut popped = Vec::new();
         for request in ["SPOP s", "SPOP s 7", "SPOP s 1000"] {
-            let reply = ask(&mut keyspace, request);
+            let reply = run(&mut keyspace, request);
             if let Reply::Set(members) = &reply {
                 popped.extend(members.iter().map(super::show));
             } else {
@@ -145,15 +145,15 @@ fn spop_takes_each_member_once() {
         let mut expected: Vec<_> = all.iter().map(|member| format!("\"{member}\"")).collect();
         expected.sort();
         assert_eq!(popped, expected);
-        assert_eq!(ask(&mut keyspace, "SCARD s"), Reply::Integer(0));
+        assert_eq!(run(&mut keyspace, "SCARD s"), Reply::Integer(0));
     }
 }
 
 #[test]
 fn each_key_must_hold_a_set() {
     let mut keyspace = Keyspace::new(Limits::default());
-    ask(&mut keyspace, "HSET h f v");
-    ask(&mut keyspace, "SADD s b");
+    run(&mut keyspace, "HSET h f v");
+    run(&mut keyspace, "SADD s b");
     for request in [
         "SADD h x",
         "SREM h x",
@@ -178,10 +178,10 @@ fn each_key_must_hold_a_set() {
         "SINTERCARD 1 h",
         "SINTERCARD 2 nokey h",
     ] {
-        assert_eq!(super::show(&ask(&mut keyspace, request)), WRONG_TYPE, "{request}");
+        assert_eq!(super::show(&run(&mut keyspace, request)), WRONG_TYPE, "{request}");
     }
-    assert_eq!(ask(&mut keyspace, "SMEMBERS s"), Reply::Set(vec![Reply::Bulk("b".into())]));
-    assert_eq!(ask(&mut keyspace, "SMOVE nokey h x"), Reply::Integer(0), "as in Redis");
+    assert_eq!(run(&mut keyspace, "SMEMBERS s"), Reply::Set(vec![Reply::Bulk("b".into())]));
+    assert_eq!(run(&mut keyspace, "SMOVE nokey h x"), Reply::Integer(0), "as in Redis");
 }
 
 /// What a model of plain sets is asked.
@@ -204,14 +204,14 @@ fn member() -> impl Strategy<Value = Bytes> {
 
 fn step() -> impl Strategy<Value = Step> {
     let members = || prop::collection::vec(member(), 1..12);
-    let how = prop::sample::select(vec!["SINTERSTORE", "SUNIONSTORE", "SDIFFSTORE"]);
+    let verb = prop::sample::select(vec!["SINTERSTORE", "SUNIONSTORE", "SDIFFSTORE"]);
     prop_oneof![
         3 => (0..3_usize, members()).prop_map(|(key, members)| Step::Add(key, members)),
         2 => (0..3_usize, members()).prop_map(|(key, members)| Step::Remove(key, members)),
         1 => (0..3_usize, 0..3_usize, member()).prop_map(|(from, to, member)| Step::Move(from, to, member)),
         1 => (0..3_usize, 0..4_u8).prop_map(|(key, count)| Step::Pop(key, count)),
-        1 => (0..3_usize, how, prop::collection::vec(0..3_usize, 1..4))
-            .prop_map(|(to, how, keys)| Step::Store(to, how, keys)),
+        1 => (0..3_usize, verb, prop::collection::vec(0..3_usize, 1..4))
+            .prop_map(|(to, verb, keys)| Step::Store(to, verb, keys)),
     ]
 }
 
@@ -222,7 +222,7 @@ fn request(name: &str, keys: &[usize], rest: &[Bytes]) -> String {
 }
 
 /// Applies a step to the keyspace and to the model; gives both replies.
-fn take_step(
+fn apply_step(
     keyspace: &mut Keyspace,
     model: &mut [BTreeSet<Bytes>; 3],
     step: &Step,
@@ -231,11 +231,11 @@ fn take_step(
         Step::Add(key, members) => {
             let added =
                 members.iter().filter(|member| model[*key].insert((*member).clone())).count();
-            (ask(keyspace, &request("SADD", &[*key], members)), Reply::count(added))
+            (run(keyspace, &request("SADD", &[*key], members)), Reply::count(added))
         }
         Step::Remove(key, members) => {
             let removed = members.iter().filter(|member| model[*key].remove(*member)).count();
-            (ask(keyspace, &request("SREM", &[*key], members)), Reply::count(removed))
+            (run(keyspace, &request("SREM", &[*key], members)), Reply::count(removed))
         }
         Step::Move(from, to, member) => {
             let moved = model[*from].remove(member);
@@ -243,23 +243,23 @@ fn take_step(
                 model[*to].insert(member.clone());
             }
             let member = std::slice::from_ref(member);
-            (ask(keyspace, &request("SMOVE", &[*from, *to], member)), Reply::flag(moved))
+            (run(keyspace, &request("SMOVE", &[*from, *to], member)), Reply::flag(moved))
         }
         Step::Pop(key, count) => {
-            let reply = ask(keyspace, &format!("SPOP k{key} {count}"));
+            let reply = run(keyspace, &format!("SPOP k{key} {count}"));
             let Reply::Set(popped) = &reply else { return (reply, Reply::Nil) };
             let expected = model[*key].len().min(usize::from(*count));
-            let taken = popped.iter().filter(
+            let removed = popped.iter().filter(
                 |popped| matches!(popped, Reply::Bulk(member) if model[*key].remove(member)),
             );
-            (Reply::count(taken.count()), Reply::count(expected))
+            (Reply::count(removed.count()), Reply::count(expected))
         }
-        Step::Store(to, how, keys) => {
+        Step::Store(to, verb, keys) => {
             let (first, others) = keys.split_first().unwrap();
             let mut result = model[*first].clone();
             for other in others {
                 let other = &model[*other];
-                result = match *how {
+                result = match *verb {
                     "SINTERSTORE" => &result & other,
                     "SUNIONSTORE" => &result | other,
                     _ => &result - other,
@@ -267,7 +267,7 @@ fn take_step(
             }
             let count = Reply::count(result.len());
             model[*to] = result;
-            (ask(keyspace, &request(how, &[&[*to], &keys[..]].concat(), &[])), count)
+            (run(keyspace, &request(verb, &[&[*to], &keys[..]].concat(), &[])), count)
         }
     }
 }
@@ -279,10 +279,10 @@ proptest! {
         let mut keyspace = Keyspace::new(Limits::default());
         let mut model: [BTreeSet<Bytes>; 3] = Default::default();
         for step in &steps {
-            let (reply, expected) = take_step(&mut keyspace, &mut model, step);
+            let (reply, expected) = apply_step(&mut keyspace, &mut model, step);
             prop_assert_eq!(reply, expected, "{:?}", step);
             for (key, model) in model.iter().enumerate() {
-                let Reply::Set(members) = ask(&mut keyspace, &format!("SMEMBERS k{key}")) else {
+                let Reply::Set(members) = run(&mut keyspace, &format!("SMEMBERS k{key}")) else {
                     panic!("not a set");
                 };
                 let members: BTreeSet<_> = members.iter().map(super::show).collect();

@@ -17,7 +17,7 @@ impl Log {
         let command = operation(line).unwrap().command;
         let Command::List(ListCommand::Blocking(command)) = command else { panic!("{line}") };
         let command = Command::List(ListCommand::Claim(command));
-        let (reply, served) = self.ask(session, Request::One(Operation::new(0, command)));
+        let (reply, served) = self.submit(session, Request::One(Operation::new(0, command)));
         let Reply::Blocked(wait) = reply else { panic!("{line}: {}", show(&reply)) };
         (wait, served)
     }
@@ -43,18 +43,18 @@ impl Log {
         assert_eq!(self.run(TWO, &format!("LRANGE {key} 0 -1")).0, expected);
     }
 
-    fn through_snapshot(&mut self) {
+    fn round_trip_snapshot(&mut self) {
         let mut restore = Restore::new(Limits::default());
-        let taken: Vec<_> = self.keyspace.snapshot().chunks().collect();
-        taken.iter().for_each(|chunk| restore.feed(chunk).unwrap());
+        let chunks: Vec<_> = self.keyspace.snapshot().chunks().collect();
+        chunks.iter().for_each(|chunk| restore.feed(chunk).unwrap());
         let restored = restore.finish().unwrap();
-        assert_eq!(restored.snapshot().chunks().collect::<Vec<_>>(), taken);
+        assert_eq!(restored.snapshot().chunks().collect::<Vec<_>>(), chunks);
         self.keyspace = restored;
     }
 }
 
 #[test]
-fn what_a_session_has_not_confirmed_stands_in_its_list_again_as_before() {
+fn session_expiry_requeues_unconfirmed_elements_in_order() {
     let mut log = Log::new();
     log.run(TWO, "RPUSH l a b c d e f g");
     let (first, served) = log.claim(ONE, "BRPOP none l 0");
@@ -65,49 +65,49 @@ fn what_a_session_has_not_confirmed_stands_in_its_list_again_as_before() {
     log.claim(ONE, "BLMPOP 0 1 l LEFT COUNT 2");
     log.check_list("l", "[\"d\"]");
     assert_eq!(log.keyspace.unconfirmed(), 4);
-    log.through_snapshot();
+    log.round_trip_snapshot();
     assert!(log.expire(ONE).is_empty());
     log.check_list("l", "[\"a\" \"b\" \"c\" \"d\" \"e\" \"f\" \"g\"]");
     assert_eq!(log.keyspace.unconfirmed(), 0);
 }
 
 #[test]
-fn what_goes_back_serves_the_next_client_in_the_same_entry() {
+fn requeued_element_serves_the_next_client_in_the_same_entry() {
     let mut log = Log::new();
     let (dead, _) = log.claim(ONE, "BRPOP l 0");
     let (next, _) = log.claim(TWO, "BLMPOP 0 1 l LEFT COUNT 9");
-    log.through_snapshot();
+    log.round_trip_snapshot();
     let served = log.run(TWO, "LPUSH l job").1;
     assert_eq!(served, [format!("{}: [\"l\" \"job\"]", dead.number)]);
     assert_eq!(log.expire(ONE), [format!("{}: [\"l\" [\"job\"]]", next.number)]);
     assert_eq!(log.keyspace.unconfirmed(), 1, "it is held for that one too");
     let (third, _) = log.claim(TWO, "BRPOP l 0");
-    let back = log.settle(TWO, &[], &[next]);
-    assert_eq!(back, ("1".to_owned(), vec![format!("{}: [\"l\" \"job\"]", third.number)]));
+    let settled = log.settle(TWO, &[], &[next]);
+    assert_eq!(settled, ("1".to_owned(), vec![format!("{}: [\"l\" \"job\"]", third.number)]));
     log.settle(TWO, &[third], &[]);
     log.expire(TWO);
     assert_eq!(log.keyspace.unconfirmed(), 0);
-    assert_eq!(show(&super::ask(&mut log.keyspace, "EXISTS l")), "0");
+    assert_eq!(show(&super::run(&mut log.keyspace, "EXISTS l")), "0");
 }
 
 #[test]
-fn a_client_that_has_gone_waits_no_more_and_what_it_had_confirmed_stays_its_own() {
+fn settle_ends_abandoned_waits_and_never_requeues_confirmed_pops() {
     let mut log = Log::new();
     log.run(TWO, "RPUSH l a b");
-    let (kept, _) = log.claim(ONE, "BLPOP l 0");
-    let (left, _) = log.claim(ONE, "BLPOP l 0");
+    let (confirmed, _) = log.claim(ONE, "BLPOP l 0");
+    let (abandoned, _) = log.claim(ONE, "BLPOP l 0");
     let (waiting, _) = log.claim(ONE, "BLPOP l 0");
-    let settled = log.settle(ONE, &[kept], &[left, waiting]);
+    let settled = log.settle(ONE, &[confirmed], &[abandoned, waiting]);
     assert_eq!(settled, ("1".to_owned(), vec![format!("{}: nil[]", waiting.number)]));
     log.check_list("l", "[\"b\"]");
     assert_eq!(log.keyspace.waiting(), 0);
-    assert_eq!(log.settle(ONE, &[], &[kept, left, waiting]).0, "0", "once");
+    assert_eq!(log.settle(ONE, &[], &[confirmed, abandoned, waiting]).0, "0", "once");
     log.expire(ONE);
     log.check_list("l", "[\"b\"]");
 }
 
 #[test]
-fn a_move_and_a_pop_that_nobody_confirms_hold_nothing() {
+fn moves_and_plain_pops_hold_no_elements() {
     let mut log = Log::new();
     log.run(TWO, "RPUSH l a b c");
     let (moved, served) = log.claim(ONE, "BLMOVE l to RIGHT LEFT 0");
@@ -121,8 +121,8 @@ fn a_move_and_a_pop_that_nobody_confirms_hold_nothing() {
 }
 
 #[test]
-fn what_goes_back_shares_the_fate_of_its_list() {
-    for (meanwhile, key, expected) in [
+fn requeue_handles_deleted_swapped_and_flushed_lists() {
+    for (request, key, expected) in [
         ("DEL l", "l", "[\"b\"]"),
         ("DEL l ; RPUSH l x", "l", "[\"x\" \"b\"]"),
         ("SWAPDB 0 1 ; SWAPDB 1 2 ; SWAPDB 2 0", "l", "[\"a\" \"b\"]"),
@@ -134,10 +134,10 @@ fn what_goes_back_shares_the_fate_of_its_list() {
         let mut log = Log::new();
         log.run(TWO, "RPUSH l a b");
         log.claim(ONE, "BRPOP l 0");
-        log.run(TWO, meanwhile);
+        log.run(TWO, request);
         log.now = Timestamp::from_millis(2);
         log.expire(ONE);
-        assert_eq!(log.run(TWO, &format!("LRANGE {key} 0 -1")).0, expected, "{meanwhile}");
+        assert_eq!(log.run(TWO, &format!("LRANGE {key} 0 -1")).0, expected, "{request}");
     }
 }
 
@@ -156,7 +156,7 @@ fn a_list_keeps_its_deadline_while_its_last_element_is_held() {
 }
 
 #[test]
-fn what_goes_back_is_told_and_seen_by_watchers() {
+fn requeue_emits_an_event_and_aborts_watchers() {
     let mut log = Log::new();
     log.run(TWO, "RPUSH l a b");
     log.claim(ONE, "BRPOP l 0");
@@ -164,8 +164,8 @@ fn what_goes_back_is_told_and_seen_by_watchers() {
     log.keyspace.set_flags("KEA".parse::<Flags>().unwrap());
     log.index += 1;
     let entry = crate::command::Entry { at: log.now, action: Action::Expire { session: ONE } };
-    let told = log.keyspace.apply(log.index, &entry).notifications;
-    assert_eq!(told.iter().map(|one| one.what).collect::<Vec<_>>(), [What::PushRight]);
+    let events = log.keyspace.apply(log.index, &entry).notifications;
+    assert_eq!(events.iter().map(|one| one.what).collect::<Vec<_>>(), [What::PushRight]);
     let watched = crate::command::Watched { database: 0, key: "l".into(), revision };
     let operations = vec![operation("LLEN l").unwrap()];
     let request = Request::Transaction { watched: vec![watched], operations };
@@ -212,7 +212,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// The numbers in a reply.
 fn numbers(text: &str) -> Vec<u64> {
-    text.split(|sign: char| !sign.is_ascii_digit()).filter_map(|word| word.parse().ok()).collect()
+    text.split(|ch: char| !ch.is_ascii_digit()).filter_map(|word| word.parse().ok()).collect()
 }
 
 proptest! {
@@ -250,14 +250,14 @@ proptest! {
                     }
                 }
                 Step::Die { session } => {
-                    let place = &mut sessions[session];
-                    held.retain(|wait, _| wait.session != *place);
-                    let served = log.expire(*place);
-                    *place = log.open(session as u64 + 10);
+                    let slot = &mut sessions[session];
+                    held.retain(|wait, _| wait.session != *slot);
+                    let served = log.expire(*slot);
+                    *slot = log.open(session as u64 + 10);
                     served
                 }
                 Step::Snapshot => {
-                    log.through_snapshot();
+                    log.round_trip_snapshot();
                     continue;
                 }
             };
@@ -269,11 +269,11 @@ proptest! {
                     held.insert(*id, numbers(elements));
                 }
             }
-            let Reply::Array(there) = super::ask(&mut log.keyspace, "LRANGE l 0 -1") else {
+            let Reply::Array(in_list) = super::run(&mut log.keyspace, "LRANGE l 0 -1") else {
                 panic!("no list");
             };
-            let there = there.iter().flat_map(|element| numbers(&show(element)));
-            let all = there.chain(held.values().flatten().copied()).chain(confirmed.iter().copied());
+            let in_list = in_list.iter().flat_map(|element| numbers(&show(element)));
+            let all = in_list.chain(held.values().flatten().copied()).chain(confirmed.iter().copied());
             let mut all: Vec<_> = all.collect();
             all.sort_unstable();
             prop_assert_eq!(all, (1..=pushed).collect::<Vec<_>>());

@@ -3,36 +3,36 @@
 use super::Config;
 use crate::node::bind::{Bind, BindTo};
 
-fn refusal(text: &str) -> String {
+fn error_of(text: &str) -> String {
     Config::from_toml(text).map(|_| ()).unwrap_err().to_string()
 }
 
 #[test]
-fn nothing_at_all_is_the_default() {
+fn an_empty_file_yields_the_defaults() {
     assert_eq!(Config::from_toml("").unwrap(), Config::default());
     assert!(Config::from_toml("[resp]\nanything = 1\n").is_ok());
 }
 
 #[test]
 fn unknown_key_is_refused_with_its_name_and_line() {
-    let text = refusal("[cluster]\nid = \"a\"\nheartbeet = \"1s\"\n");
+    let text = error_of("[cluster]\nid = \"a\"\nheartbeet = \"1s\"\n");
     assert!(text.starts_with("line 3: unknown field `heartbeet`"), "{text}");
-    assert!(refusal("[clutser]\n").contains("unknown field `clutser`"));
-    assert!(refusal("[cluster]\nid = \"A b\"").contains("'A b'"));
-    assert!(refusal("[cluster]\nheartbeat_interval = 50").starts_with("line 2: "));
+    assert!(error_of("[clutser]\n").contains("unknown field `clutser`"));
+    assert!(error_of("[cluster]\nid = \"A b\"").contains("'A b'"));
+    assert!(error_of("[cluster]\nheartbeat_interval = 50").starts_with("line 2: "));
 }
 
 #[test]
-fn patterns_name_keys_and_with_what_they_go() {
+fn bind_rules_parse_their_pattern_and_owner() {
     let config = Config::from_toml(
         "[[bind]]\nkey = \"roomcaches\"\n[[bind]]\nkey = \"p:*\"\nto = \"node\"\n",
     );
     let rule = |key: &str, to| Bind { key: key.to_owned(), to };
     let expected = [rule("roomcaches", BindTo::Connection), rule("p:*", BindTo::Node)];
     assert_eq!(config.unwrap().bind, expected);
-    assert!(refusal("[[bind]]\n").contains("missing field `key`"));
-    assert!(refusal("[[bind]]\nkey = \"a\"\nfor = 1").contains("unknown field `for`"));
-    assert!(refusal("node = { notify_keyspace_events = \"KQ\" }").contains("'KQ' has letters"));
+    assert!(error_of("[[bind]]\n").contains("missing field `key`"));
+    assert!(error_of("[[bind]]\nkey = \"a\"\nfor = 1").contains("unknown field `for`"));
+    assert!(error_of("node = { notify_keyspace_events = \"KQ\" }").contains("'KQ' has letters"));
 }
 
 #[test]
@@ -97,6 +97,6 @@ fn broken_relation_names_both_keys_and_both_values() {
             "bind.key of 'b[' is not a pattern, because its '[' is not closed",
         ),
     ] {
-        assert_eq!(refusal(toml), expected, "{toml}");
+        assert_eq!(error_of(toml), expected, "{toml}");
     }
 }

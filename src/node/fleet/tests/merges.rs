@@ -7,7 +7,7 @@ use super::*;
 use crate::command::function::{FunctionCommand, Policy};
 use crate::command::settings::Setting;
 use crate::command::users::{Rules, UsersChange};
-use crate::consensus::Brought;
+use crate::consensus::DivergedState;
 use crate::keyspace::merge::{Item, Scope};
 use crate::keyspace::{Keyspace, Limits, Restore};
 use crate::node::fleet::merge::merge;
@@ -32,21 +32,21 @@ async fn create(node: &Node, name: &'static str) {
     assert_eq!(node.command(load.into()).await, Ok(bulk(name)));
     let claim = node.claim(name.as_bytes()).await.unwrap().unwrap();
     claim.release(Some("save".into())).await.unwrap();
-    ask(node, &format!("SET {name} 1")).await;
+    exec(node, &format!("SET {name} 1")).await;
 }
 
 async fn delete(node: &Node, name: &'static str) {
     change_users(node, UsersChange::Delete(vec![name.into()])).await;
-    assert_eq!(ask(node, &format!("FUNCTION DELETE {name}")).await, Reply::Ok);
+    assert_eq!(exec(node, &format!("FUNCTION DELETE {name}")).await, Reply::Ok);
     node.claim(name.as_bytes()).await.unwrap().unwrap().finish().await.unwrap();
-    ask(node, &format!("DEL {name}")).await;
+    exec(node, &format!("DEL {name}")).await;
 }
 
 /// Returns whether the user, the library, the claim and the key exist.
-async fn has(node: &Node, name: &str) -> [bool; 4] {
-    let library = ask(node, &format!("FCALL {name} 0")).await == Reply::Integer(1);
+async fn exists(node: &Node, name: &str) -> [bool; 4] {
+    let library = exec(node, &format!("FCALL {name} 0")).await == Reply::Integer(1);
     let claim = node.saved(name.as_bytes()).await.unwrap().is_some();
-    let key = ask(node, &format!("EXISTS {name}")).await == Reply::Integer(1);
+    let key = exec(node, &format!("EXISTS {name}")).await == Reply::Integer(1);
     [state(node).users().get(name.as_bytes()).is_some(), library, claim, key]
 }
 
@@ -54,9 +54,10 @@ fn state(node: &Node) -> Keyspace {
     node.consensus().with_state(Keyspace::fork)
 }
 
-fn copy_of(node: &Node) -> Brought {
-    let (formation, applied) = (node.consensus().formation().unwrap(), node.consensus().applied());
-    Brought {
+fn copy_of(node: &Node) -> DivergedState {
+    let (formation, applied) =
+        (node.consensus().formation().unwrap(), node.consensus().applied_index());
+    DivergedState {
         formation,
         applied,
         since: 0,
@@ -67,19 +68,19 @@ fn copy_of(node: &Node) -> Brought {
 }
 
 /// Starts two clusters that never meet.
-async fn strangers() -> (Node, Node) {
+async fn separate_clusters() -> (Node, Node) {
     let network = MemoryNetwork::new(1);
     let start = async |number| {
         let node = crate::node::tests::node(&network, number, &[], 1).await;
         node.ready().await;
-        ask(&node, "QUORATE.UPGRADE").await;
+        exec(&node, "QUORATE.UPGRADE").await;
         node
     };
     (start(1).await, start(2).await)
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healed_split_carries_what_is_new_and_revives_nothing() {
+async fn a_healed_split_merges_new_items_and_revives_no_deleted_ones() {
     let mut world = World::new(&[1, 2, 3]);
     world.config.cluster.lost_majority = LostMajority::Continue;
     let nodes = world.fleet(&[1, 2, 3]).await;
@@ -91,7 +92,8 @@ async fn a_healed_split_carries_what_is_new_and_revives_nothing() {
     let (running, ending) = (running.unwrap().unwrap(), ending.unwrap().unwrap());
     running.save("before".into()).await.unwrap();
     world.cut(&[1], &[2, 3]);
-    wait("both sides serve", || formations(&nodes).len() == 2 && nodes.iter().all(is_ready)).await;
+    wait_until("both sides serve", || formations(&nodes).len() == 2 && nodes.iter().all(is_ready))
+        .await;
     delete(winner, "untouched").await;
     delete(winner, "touched").await;
     create(loser, "touched").await;
@@ -99,25 +101,25 @@ async fn a_healed_split_carries_what_is_new_and_revives_nothing() {
     running.save("during".into()).await.unwrap();
     ending.finish().await.unwrap();
     delete(loser, "revoked").await;
-    assert_eq!(ask(loser, "QUORATE.SET key_max 1KiB").await, Reply::Ok);
+    assert_eq!(exec(loser, "QUORATE.SET key_max 1KiB").await, Reply::Ok);
     world.network.heal();
-    wait("the merge ends", || names(loser, "conflict")).await;
-    assert!(names(loser, "4 conflict, such as user 'touched'"), "{:?}", loser.problems());
-    assert_eq!(has(winner, "new").await, [true; 4]);
-    assert_eq!(has(winner, "untouched").await, [false; 4]);
-    assert_eq!(has(winner, "touched").await, [false; 4]);
-    assert_eq!(has(winner, "revoked").await[..3], [false; 3]);
+    wait_until("the merge ends", || has_problem(loser, "conflict")).await;
+    assert!(has_problem(loser, "4 conflict, such as user 'touched'"), "{:?}", loser.problems());
+    assert_eq!(exists(winner, "new").await, [true; 4]);
+    assert_eq!(exists(winner, "untouched").await, [false; 4]);
+    assert_eq!(exists(winner, "touched").await, [false; 4]);
+    assert_eq!(exists(winner, "revoked").await[..3], [false; 3]);
     assert_eq!(winner.saved(b"running").await, Ok(Some("during".into())));
     assert_eq!(winner.settings().get(Setting::KeyMax), 1024);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_later_copy_of_a_branch_brings_only_what_is_newer() {
-    let (winner, loser) = strangers().await;
+async fn a_later_copy_of_a_branch_merges_only_newer_changes() {
+    let (winner, loser) = separate_clusters().await;
     create(&loser, "first").await;
     let early = copy_of(&loser);
     merge(&winner, &early).await;
-    assert_eq!(has(&winner, "first").await, [true; 4]);
+    assert_eq!(exists(&winner, "first").await, [true; 4]);
     let rules = |node| state(node).users().get(b"first").unwrap().describe(None);
     assert_eq!(rules(&winner), rules(&loser));
     delete(&winner, "first").await;
@@ -125,31 +127,31 @@ async fn a_later_copy_of_a_branch_brings_only_what_is_newer() {
     create(&loser, "second").await;
     for copy in [&early, &copy_of(&loser), &early] {
         merge(&winner, copy).await;
-        assert_eq!(has(&winner, "first").await, [false; 4]);
+        assert_eq!(exists(&winner, "first").await, [false; 4]);
     }
-    assert_eq!(has(&winner, "second").await, [true; 4]);
+    assert_eq!(exists(&winner, "second").await, [true; 4]);
     assert_eq!(winner.problems(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_may_be_older_than_the_fork_is_never_carried_from_a_snapshot() {
-    let (winner, loser) = strangers().await;
+async fn snapshot_items_that_may_predate_the_fork_are_conflicts() {
+    let (winner, loser) = separate_clusters().await;
     create(&loser, "old").await;
     let fork = state(&loser).revision();
-    ask(&loser, "SET new 1").await;
+    exec(&loser, "SET new 1").await;
     let mut restore = Restore::new(Limits::default());
     state(&loser).snapshot().chunks().for_each(|chunk| restore.feed(&chunk).unwrap());
     let scope = Scope { fork, ..Scope::default() };
-    let found = restore.finish().unwrap().difference(&state(&winner), scope);
-    assert_eq!(found.safe, [Item::Key(0, "new".into())].into());
+    let difference = restore.finish().unwrap().difference(&state(&winner), scope);
+    assert_eq!(difference.safe, [Item::Key(0, "new".into())].into());
     let kinds = [Item::User, Item::Library, Item::Claim];
-    assert_eq!(found.conflicts, kinds.map(|kind| kind("old".into())).into());
+    assert_eq!(difference.conflicts, kinds.map(|kind| kind("old".into())).into());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_merge_opens_no_port_on_either_side() {
+async fn a_merge_weakens_the_authentication_of_neither_side() {
     for closed_wins in [true, false] {
-        let (closed, open) = strangers().await;
+        let (closed, open) = separate_clusters().await;
         set_user(&closed, "admin", "on >secret ~* &* +@all").await;
         set_user(&closed, "default", "off").await;
         set_user(&closed, "guest", "on nopass +ping").await;
@@ -160,13 +162,13 @@ async fn a_merge_opens_no_port_on_either_side() {
         let users = state(winner).users().clone();
         assert!(!users.default_user().accepts(None, None) && users.get(b"admin").is_some());
         let refused = if closed_wins { "intruder" } else { "guest" };
-        assert!(users.get(refused.as_bytes()).is_none() && names(winner, refused));
+        assert!(users.get(refused.as_bytes()).is_none() && has_problem(winner, refused));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_default_user_without_rights_gains_none() {
-    let (limited, other) = strangers().await;
+    let (limited, other) = separate_clusters().await;
     set_user(&limited, "default", "-@all").await;
     merge(&other, &copy_of(&limited)).await;
     assert!(!state(&other).users().default_user().is_unrestricted());
@@ -178,22 +180,22 @@ async fn a_default_user_without_rights_gains_none() {
 #[tokio::test(start_paused = true)]
 async fn a_merge_evicts_no_key_of_the_winner() {
     for limited_wins in [true, false] {
-        let (winner, loser) = strangers().await;
+        let (winner, loser) = separate_clusters().await;
         let (limited, count) = if limited_wins { (&winner, 60) } else { (&loser, 120) };
         let limit = "QUORATE.SET state_max 1MiB eviction_policy allkeys-lru";
-        assert_eq!(ask(limited, limit).await, Reply::Ok);
+        assert_eq!(exec(limited, limit).await, Reply::Ok);
         for number in 0..count {
-            ask(&winner, &format!("SETRANGE kept:{number} 10000 x")).await;
-            ask(&loser, &format!("SETRANGE brought:{number} 10000 x")).await;
+            exec(&winner, &format!("SETRANGE kept:{number} 10000 x")).await;
+            exec(&loser, &format!("SETRANGE brought:{number} 10000 x")).await;
         }
         merge(&winner, &copy_of(&loser)).await;
         let keys = async |pattern| {
-            let Reply::Array(keys) = ask(&winner, pattern).await else { panic!("{pattern}") };
+            let Reply::Array(keys) = exec(&winner, pattern).await else { panic!("{pattern}") };
             keys.len()
         };
         assert_eq!(keys("KEYS kept:*").await, count);
         assert!(keys("KEYS brought:*").await > 30);
-        assert!(names(&winner, if limited_wins { "'brought:" } else { "cluster.state_max" }));
+        assert!(has_problem(&winner, if limited_wins { "'brought:" } else { "cluster.state_max" }));
     }
 }
 
@@ -206,18 +208,18 @@ async fn a_replaced_copy_is_only_saved_and_a_failed_save_is_repeated() {
     let (winner, loser) = (start().await.unwrap(), start().await.unwrap());
     tokio::join!(winner.ready(), loser.ready());
     create(&loser, "old").await;
-    ask(&loser, "SET equal 1").await;
-    ask(&winner, "SET equal 1").await;
-    let copy = Brought { is_replaced: true, ..copy_of(&loser) };
+    exec(&loser, "SET equal 1").await;
+    exec(&winner, "SET equal 1").await;
+    let copy = DivergedState { is_replaced: true, ..copy_of(&loser) };
     let stem = format!("split-{}-{}-{}", copy.formation, copy.applied, winner.id());
-    let file = |ending| folder.path().join(&stem).with_added_extension(ending);
+    let file = |extension| folder.path().join(&stem).with_added_extension(extension);
     std::fs::create_dir(file("rdb")).unwrap();
     tokio::join!(merge(&winner, &copy), async {
-        wait("the failure is named", || names(&winner, "cannot be saved")).await;
+        wait_until("the failure is named", || has_problem(&winner, "cannot be saved")).await;
         std::fs::remove_dir(file("rdb")).unwrap();
     });
-    assert!(names(&winner, &stem));
-    assert_eq!(has(&winner, "old").await, [false; 4]);
+    assert!(has_problem(&winner, &stem));
+    assert_eq!(exists(&winner, "old").await, [false; 4]);
     let bytes = std::fs::read(file("rdb")).unwrap();
     let mut keys = FileReader::new(&bytes[..]).unwrap();
     assert_eq!(keys.next_key().unwrap().unwrap().key, "old");

@@ -17,22 +17,22 @@ use crate::host::{MemoryHost, Place};
 use crate::node::config::LostMajority;
 use crate::node::status::{Role, State};
 use crate::node::tests::bound::{bulk, until};
-use crate::node::tests::{PATIENCE, ask, command, config};
+use crate::node::tests::{TEST_TIMEOUT, command, config, exec};
 use crate::node::{Config, Node, Parts};
 use crate::storage::SimDisk;
 use crate::time::{Clock, Timestamp};
 use crate::transport::{Link, MemoryNetwork, Socket};
 
 /// A machine and a port on it.
-type Seat = (u8, u16);
+type MachinePort = (u8, u16);
 
-fn address((machine, port): Seat) -> SocketAddr {
+fn address((machine, port): MachinePort) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, machine], 7000 + port))
 }
 
 struct World {
     network: MemoryNetwork,
-    began: Instant,
+    started: Instant,
     machines: Vec<MemoryHost>,
     starts: u8,
     /// The settings of all nodes.
@@ -44,20 +44,20 @@ impl World {
     fn new(seeds: &[u8]) -> Self {
         let (network, config) = (MemoryNetwork::new(1), config(1, seeds, 0));
         let machines = (0..16).map(MemoryHost::booted).collect();
-        Self { network, began: Instant::now(), machines, starts: 0, config, is_durable: false }
+        Self { network, started: Instant::now(), machines, starts: 0, config, is_durable: false }
     }
 
-    async fn start(&mut self, seat: Seat) -> Node {
+    async fn start(&mut self, location: MachinePort) -> Node {
         let mut config = self.config.clone();
-        (config.node.listen, config.node.name) = (address(seat), None);
-        config.node.host = Some(format!("machine-{}", seat.0));
+        (config.node.listen, config.node.name) = (address(location), None);
+        config.node.host = Some(format!("machine-{}", location.0));
         self.starts += 1;
-        let now = Timestamp::from_millis(1_000_000).saturating_add(self.began.elapsed());
+        let now = Timestamp::from_millis(1_000_000).saturating_add(self.started.elapsed());
         let parts = Parts {
-            socket: Socket::Simulated(self.network.socket(address(seat))),
+            socket: Socket::Simulated(self.network.socket(address(location))),
             clock: Clock::simulated(now),
             rng_seed: [self.starts; 32],
-            locks: Place::Memory(self.machines[usize::from(seat.0)].clone()),
+            locks: Place::Memory(self.machines[usize::from(location.0)].clone()),
             disk: self.is_durable.then(|| std::sync::Arc::new(SimDisk::new()) as _),
             witness: None,
         };
@@ -69,9 +69,10 @@ impl World {
         let mut nodes = Vec::new();
         for machine in machines {
             nodes.push(self.start((*machine, 0)).await);
-            one_cluster(&nodes).await;
+            until_one_cluster(&nodes).await;
         }
-        wait("the votes are given", || nodes[0].status().voters.len() >= nodes.len().min(3)).await;
+        wait_until("the votes are given", || nodes[0].status().voters.len() >= nodes.len().min(3))
+            .await;
         nodes
     }
 
@@ -98,18 +99,18 @@ impl World {
     }
 }
 
-async fn wait(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
+async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while !condition() {
         assert!(Instant::now() < deadline, "not in time: {what}");
         sleep(Duration::from_millis(50)).await;
     }
 }
 
 /// Sees that something holds for a while of the paused clock.
-async fn stays(what: &str, seconds: u64, mut holds: impl FnMut() -> bool) {
+async fn assert_holds(what: &str, seconds: u64, mut condition: impl FnMut() -> bool) {
     for _ in 0..seconds * 10 {
-        assert!(holds(), "not for {seconds} s: {what}");
+        assert!(condition(), "not for {seconds} s: {what}");
         sleep(Duration::from_millis(100)).await;
     }
 }
@@ -122,16 +123,16 @@ fn is_ready(node: &Node) -> bool {
     node.status().node.state == State::Ready
 }
 
-async fn one_cluster(nodes: &[Node]) {
-    wait("one cluster", || nodes.iter().all(is_ready) && formations(nodes).len() == 1).await;
+async fn until_one_cluster(nodes: &[Node]) {
+    wait_until("one cluster", || nodes.iter().all(is_ready) && formations(nodes).len() == 1).await;
 }
 
-fn names(node: &Node, text: &str) -> bool {
+fn has_problem(node: &Node, text: &str) -> bool {
     node.status().problems.iter().any(|problem| problem.contains(text))
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_start_at_once_found_one_cluster_with_or_without_a_count() {
+async fn concurrent_starts_bootstrap_one_cluster_with_or_without_bootstrap_expect() {
     for expect in [0, 3] {
         let mut world = World::new(&[1, 2, 3, 4, 5, 6]);
         world.config.cluster.bootstrap_expect = expect;
@@ -141,7 +142,7 @@ async fn nodes_that_start_at_once_found_one_cluster_with_or_without_a_count() {
         for machine in 1..=6 {
             nodes.push(world.start((machine, 0)).await);
         }
-        wait("all are ready", || {
+        wait_until("all are ready", || {
             seen.extend(formations(&nodes));
             nodes.iter().all(is_ready)
         })
@@ -154,7 +155,7 @@ async fn nodes_that_start_at_once_found_one_cluster_with_or_without_a_count() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_first_node_without_seeds_waits_for_those_who_call_on_it() {
+async fn a_restarted_node_without_seeds_waits_to_be_dialled() {
     let mut world = World::new(&[]);
     world.config.cluster.bootstrap_expect = 1;
     let first = world.fleet(&[1]).await.remove(0);
@@ -163,22 +164,25 @@ async fn a_first_node_without_seeds_waits_for_those_who_call_on_it() {
     first.leave().await;
     world.network.remove(first.address());
     world.config.node.seeds.clear();
-    stays("the others serve", 5, || others.iter().any(is_ready)).await;
-    let again = world.start((1, 0)).await;
-    wait("it is in a cluster", || again.status().cluster.formation.is_some()).await;
-    assert_eq!(formations(&[again]), formations(&others));
+    assert_holds("the others serve", 5, || others.iter().any(is_ready)).await;
+    let restarted = world.start((1, 0)).await;
+    wait_until("it is in a cluster", || restarted.status().cluster.formation.is_some()).await;
+    assert_eq!(formations(&[restarted]), formations(&others));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_reaches_no_seed_or_may_only_join_founds_nothing_and_says_why() {
+async fn a_node_does_not_bootstrap_with_unreachable_seeds_or_join_only() {
     let mut world = World::new(&[1, 2]);
     let outsider = world.start((3, 0)).await;
-    wait("the seeds are named", || names(&outsider, "seed 10.0.0.2:7000 does not answer")).await;
+    wait_until("the seeds are named", || {
+        has_problem(&outsider, "seed 10.0.0.2:7000 does not answer")
+    })
+    .await;
     assert!(outsider.status().node.reason.unwrap().contains("founds no cluster"));
     world.kill(&outsider).await;
     world.config.cluster.join_only = true;
     let joiner = [world.start((1, 0)).await];
-    stays("no cluster", 20, || formations(&joiner).is_empty()).await;
+    assert_holds("no cluster", 20, || formations(&joiner).is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -186,24 +190,26 @@ async fn the_younger_of_two_clusters_yields_with_its_keys_and_its_bound_state() 
     let mut world = World::new(&[1, 3]);
     world.cut(&[1, 2], &[3, 4, 5]);
     let (old, young) = (world.fleet(&[1, 2]).await, world.fleet(&[3, 4, 5]).await);
-    let kept = formations(&old);
+    let original = formations(&old);
     for (node, side) in [(&old[1], "old"), (&young[1], "young")] {
-        ask(node, &format!("SET both {side}")).await;
-        ask(node, &format!("SET {side} 1 EX 1000")).await;
+        exec(node, &format!("SET both {side}")).await;
+        exec(node, &format!("SET {side} 1 EX 1000")).await;
         node.bound().command(command(&format!("HSET rooms {side} 1"))).await.unwrap();
         node.bound().command(command("INCR players")).await.unwrap();
     }
     world.network.heal();
     let all = [old, young].concat();
-    one_cluster(&all).await;
-    assert_eq!(formations(&all), kept);
+    until_one_cluster(&all).await;
+    assert_eq!(formations(&all), original);
     until(&all[0], "EXISTS old young", &Reply::Integer(2)).await;
     until(&all[4], "HLEN rooms", &Reply::Integer(2)).await;
-    assert_eq!(ask(&all[2], "GET players").await, bulk("2"));
-    assert_eq!(ask(&all[3], "GET both").await, bulk("old"));
-    assert!(matches!(ask(&all[0], "TTL young").await, Reply::Integer(900..=1000)));
-    wait("the conflict is named", || all.iter().any(|it| names(it, "1 conflict, such as 'both'")))
-        .await;
+    assert_eq!(exec(&all[2], "GET players").await, bulk("2"));
+    assert_eq!(exec(&all[3], "GET both").await, bulk("old"));
+    assert!(matches!(exec(&all[0], "TTL young").await, Reply::Integer(900..=1000)));
+    wait_until("the conflict is named", || {
+        all.iter().any(|it| has_problem(it, "1 conflict, such as 'both'"))
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,9 +225,9 @@ async fn a_cluster_that_yields_keeps_its_saves_and_epochs_still_grow() {
     world.kill(&young[0]).await;
     world.network.heal();
     let all = [&old, &young[1..]].concat();
-    one_cluster(&all).await;
+    until_one_cluster(&all).await;
     let saved = || old[0].consensus().with_claims(|claims, _| claims.saved(b"n"));
-    wait("the save is carried over", || saved().is_some()).await;
+    wait_until("the save is carried over", || saved().is_some()).await;
     let next = old[0].claim(b"n").await.unwrap().unwrap();
     assert!(next.epoch() > lost.epoch() && next.saved() == Some(&"state".into()));
 }
@@ -234,51 +240,54 @@ async fn established_clusters_with_data_folders_stay_apart_and_say_so() {
     let all = [world.fleet(&[1]).await, world.fleet(&[2]).await].concat();
     all.iter().for_each(|node| node.consensus().establish());
     world.network.heal();
-    wait("both report it", || all.iter().all(|node| names(node, "Neither yields"))).await;
+    wait_until("both report it", || all.iter().all(|node| has_problem(node, "Neither yields")))
+        .await;
     assert_eq!(formations(&all).len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_off_voter_continues_when_told_to_and_returns_to_the_majority() {
+async fn an_isolated_voter_continues_if_configured_and_rejoins_the_majority() {
     let mut world = World::new(&[1, 2, 3]);
     world.config.cluster.lost_majority = LostMajority::Continue;
     let nodes = world.fleet(&[1, 2, 3]).await;
-    let kept = formations(&nodes);
-    ask(&nodes[0], "MSET done 1 changed 1").await;
+    let original = formations(&nodes);
+    exec(&nodes[0], "MSET done 1 changed 1").await;
     nodes[0].bound().command(command("SET room mine")).await.unwrap();
     world.cut(&[1], &[2, 3]);
-    wait("both sides serve", || formations(&nodes).len() == 2 && nodes.iter().all(is_ready)).await;
-    ask(&nodes[0], "SET alone 1").await;
-    ask(&nodes[1], "DEL done").await;
-    ask(&nodes[1], "SET changed 2").await;
+    wait_until("both sides serve", || formations(&nodes).len() == 2 && nodes.iter().all(is_ready))
+        .await;
+    exec(&nodes[0], "SET alone 1").await;
+    exec(&nodes[1], "DEL done").await;
+    exec(&nodes[1], "SET changed 2").await;
     world.network.heal();
-    one_cluster(&nodes).await;
-    assert_eq!(formations(&nodes), kept);
+    until_one_cluster(&nodes).await;
+    assert_eq!(formations(&nodes), original);
     until(&nodes[2], "EXISTS alone room", &Reply::Integer(2)).await;
     assert_eq!(
-        ask(&nodes[0], "MGET done changed").await,
+        exec(&nodes[0], "MGET done changed").await,
         Reply::Array(vec![Reply::Nil, bulk("2")])
     );
-    wait("it votes again", || nodes[1].status().voters.len() == 3).await;
+    wait_until("it votes again", || nodes[1].status().voters.len() == 3).await;
     assert!(nodes.iter().all(|node| node.status().problems.is_empty()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn survivors_wait_without_proof_and_go_on_when_the_machines_are_back() {
+async fn survivors_wait_until_returning_machines_prove_the_deaths() {
     let mut world = World::new(&[1, 2, 3]);
     let nodes = world.fleet(&[1, 2, 3]).await;
-    ask(&nodes[2], "SET kept 1").await;
+    exec(&nodes[2], "SET kept 1").await;
     world.kill(&nodes[0]).await;
     world.kill(&nodes[1]).await;
-    let remedy = || nodes[2].status().node.reason.is_some_and(|it| it.contains("quorate recover"));
-    wait("the remedy is named", remedy).await;
+    let suggests_recover =
+        || nodes[2].status().node.reason.is_some_and(|it| it.contains("quorate recover"));
+    wait_until("the remedy is named", suggests_recover).await;
     // One has the lock of the dead process. The other has been started again, and has nothing.
     let restarted = world.start((1, 1)).await;
-    stays("one proof is not enough", 15, remedy).await;
+    assert_holds("one proof is not enough", 15, suggests_recover).await;
     world.machines[2] = MemoryHost::booted(99);
     let rebooted = world.start((2, 1)).await;
-    one_cluster(&[nodes[2].clone(), restarted, rebooted.clone()]).await;
-    assert_eq!(ask(&rebooted, "GET kept").await, bulk("1"));
+    until_one_cluster(&[nodes[2].clone(), restarted, rebooted.clone()]).await;
+    assert_eq!(exec(&rebooted, "GET kept").await, bulk("1"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -287,7 +296,7 @@ async fn voters_far_apart_keep_their_leader() {
     world.set_round_trip(&[1, 2], &[2, 3], 200);
     let nodes = world.fleet(&[1, 2, 3]).await;
     let mut since = (0, Instant::now());
-    wait("a term lasts for 30 s", || {
+    wait_until("a term lasts for 30 s", || {
         let term = nodes[0].status().raft.term;
         if term != since.0 || !nodes.iter().all(is_ready) {
             since = (term, Instant::now());
@@ -295,7 +304,7 @@ async fn voters_far_apart_keep_their_leader() {
         since.1.elapsed() > Duration::from_secs(30)
     })
     .await;
-    assert_eq!(ask(&nodes[2], "INCR n").await, Reply::Integer(1));
+    assert_eq!(exec(&nodes[2], "INCR n").await, Reply::Integer(1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -304,72 +313,78 @@ async fn votes_move_to_the_main_region_and_never_to_a_node_that_must_not_vote() 
     world.set_round_trip(&[1], &[2, 3, 4, 5], 80);
     let far = world.fleet(&[1]).await;
     world.config.node.vote = false;
-    let never = world.start((2, 0)).await;
+    let non_voter = world.start((2, 0)).await;
     world.config.node.vote = true;
     let near = world.fleet(&[3, 4, 5]).await;
     let expected: BTreeSet<_> = near.iter().map(Node::id).collect();
-    wait("the near nodes vote", || {
-        assert_eq!(never.status().raft.role, Role::Observer);
+    wait_until("the near nodes vote", || {
+        assert_eq!(non_voter.status().raft.role, Role::Observer);
         far[0].status().voters.into_iter().collect::<BTreeSet<_>>() == expected
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn five_machines_have_five_votes_and_a_blocked_link_is_named() {
+async fn five_machines_get_five_voters_and_a_blocked_link_is_reported() {
     let mut world = World::new(&[1]);
     let nodes = world.fleet(&[1, 2, 3, 4, 5]).await;
-    wait("five vote", || nodes[0].status().voters.len() == 5).await;
+    wait_until("five vote", || nodes[0].status().voters.len() == 5).await;
     world.cut(&[4], &[5]);
-    wait("the link is named", || names(&nodes[3], "at 10.0.0.5:7000, which reaches the leader"))
-        .await;
+    wait_until("the link is named", || {
+        has_problem(&nodes[3], "at 10.0.0.5:7000, which reaches the leader")
+    })
+    .await;
     world.network.heal();
-    wait("it is forgotten", || nodes[3].status().problems.is_empty()).await;
+    wait_until("it is forgotten", || nodes[3].status().problems.is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wrong_advertised_address_is_named_on_both_sides() {
+async fn a_wrong_advertised_address_is_reported_on_both_sides() {
     let mut world = World::new(&[1]);
     let seed = world.fleet(&[1]).await.remove(0);
     world.config.node.advertise = Some(address((9, 0)));
-    let wrong = world.start((2, 0)).await;
-    wait("the node names it", || names(&wrong, "does not reach this node at 10.0.0.9:7000")).await;
-    wait("the seed names it", || names(&seed, "advertised address 10.0.0.9:7000")).await;
-    assert!(formations(&[wrong]).is_empty());
+    let misconfigured = world.start((2, 0)).await;
+    wait_until("the node names it", || {
+        has_problem(&misconfigured, "does not reach this node at 10.0.0.9:7000")
+    })
+    .await;
+    wait_until("the seed names it", || has_problem(&seed, "advertised address 10.0.0.9:7000"))
+        .await;
+    assert!(formations(&[misconfigured]).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_and_one_voter_of_five_continue_when_told_to() {
+async fn a_leader_and_one_voter_of_five_continue_if_configured() {
     let mut world = World::new(&[1]);
     world.config.cluster.lost_majority = LostMajority::Continue;
     let mut nodes = world.fleet(&[1, 2, 3, 4, 5]).await;
-    wait("five vote", || nodes.iter().all(|node| node.status().voters.len() == 5)).await;
+    wait_until("five vote", || nodes.iter().all(|node| node.status().voters.len() == 5)).await;
     // The follower that is left has the lowest id, so it is the one to go on.
     nodes.sort_by_key(|node| (node.status().raft.role != Role::Leader, node.id()));
     let before = formations(&nodes);
     for node in nodes.split_off(2) {
         world.kill(&node).await;
     }
-    wait("they go on", || formations(&nodes).is_disjoint(&before)).await;
-    one_cluster(&nodes).await;
+    wait_until("they go on", || formations(&nodes).is_disjoint(&before)).await;
+    until_one_cluster(&nodes).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiting_newcomer_founds_nothing_when_the_only_seed_returns() {
+async fn a_waiting_newcomer_does_not_bootstrap_when_the_only_seed_returns() {
     let mut world = World::new(&[1]);
     let mut nodes = world.fleet(&[1, 2, 3]).await;
     let seed = nodes.remove(0);
     seed.leave().await;
     world.kill(&seed).await;
-    let kept = formations(&nodes);
+    let original = formations(&nodes);
     for machine in 4..8 {
         nodes.push(world.start((machine, 0)).await);
     }
-    stays("the newcomers wait", 8, || formations(&nodes[2..]).is_empty()).await;
+    assert_holds("the newcomers wait", 8, || formations(&nodes[2..]).is_empty()).await;
     world.set_round_trip(&[1], &[2, 3], 200);
     nodes.push(world.start((1, 0)).await);
-    wait("all are in the cluster", || {
-        assert_eq!(formations(&nodes), kept);
+    wait_until("all are in the cluster", || {
+        assert_eq!(formations(&nodes), original);
         nodes.iter().all(is_ready)
     })
     .await;

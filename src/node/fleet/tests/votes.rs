@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns whether exactly these nodes vote.
-fn vote(nodes: &[Node]) -> bool {
+fn are_voters(nodes: &[Node]) -> bool {
     let ids: BTreeSet<_> = nodes.iter().map(Node::id).collect();
     nodes.iter().all(|node| BTreeSet::from_iter(node.status().voters) == ids)
 }
@@ -15,16 +15,16 @@ async fn nodes_that_drain_serve_without_a_vote_under_every_leader() {
     let mut new = old.split_off(2);
     tokio::join!(old[0].drain(), old[1].drain());
     assert!(old.iter().all(|node| !node.consensus().votes()));
-    wait("the others vote", || vote(&new)).await;
-    stays("a drain is not forgotten", 70, || vote(&new)).await;
+    wait_until("the others vote", || are_voters(&new)).await;
+    assert_holds("a drain is not forgotten", 70, || are_voters(&new)).await;
     new.sort_by_key(|node| node.status().raft.role == Role::Leader);
     new.pop().unwrap().leave().await;
-    wait("one votes", || vote(&new)).await;
+    wait_until("one votes", || are_voters(&new)).await;
     for node in &old {
-        ask(node, "INCR n").await;
+        exec(node, "INCR n").await;
         world.kill(node).await;
     }
-    assert_eq!(ask(&new[0], "INCR n").await, Reply::Integer(3));
+    assert_eq!(exec(&new[0], "INCR n").await, Reply::Integer(3));
 }
 
 #[tokio::test(start_paused = true)]
@@ -34,15 +34,15 @@ async fn nodes_that_drain_vote_again_when_no_other_stays() {
         let nodes = world.fleet(&[1, 2, 3]).await;
         nodes[0].drain().await;
         nodes[1].drain().await;
-        wait("the last one votes alone", || vote(&nodes[2..])).await;
+        wait_until("the last one votes alone", || are_voters(&nodes[2..])).await;
         if last_drains {
             nodes[2].drain().await;
-            wait("all vote", || vote(&nodes)).await;
+            wait_until("all vote", || are_voters(&nodes)).await;
         } else {
             nodes[2].leave().await;
         }
         world.kill(&nodes[2]).await;
-        assert_eq!(ask(&nodes[0], "INCR n").await, Reply::Integer(1));
+        assert_eq!(exec(&nodes[0], "INCR n").await, Reply::Integer(1));
         world.kill(&nodes[0]).await;
         world.kill(&nodes[1]).await;
     }
@@ -53,11 +53,11 @@ async fn a_single_voter_survives_a_newcomer_that_crashes_soon() {
     let mut world = World::new(&[1]);
     let first = world.fleet(&[1]).await;
     let bad = world.start((2, 0)).await;
-    wait("it is ready", || is_ready(&bad)).await;
-    stays("it has no vote", 3, || vote(&first)).await;
+    wait_until("it is ready", || is_ready(&bad)).await;
+    assert_holds("it has no vote", 3, || are_voters(&first)).await;
     world.kill(&bad).await;
-    assert_eq!(ask(&first[0], "INCR n").await, Reply::Integer(1));
-    wait("its session ends", || first[0].status().sessions == 1).await;
+    assert_eq!(exec(&first[0], "INCR n").await, Reply::Integer(1));
+    wait_until("its session ends", || first[0].status().sessions == 1).await;
     let both = [first[0].clone(), world.start((3, 0)).await];
-    wait("one that keeps running votes", || vote(&both)).await;
+    wait_until("one that keeps running votes", || are_voters(&both)).await;
 }

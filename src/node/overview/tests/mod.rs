@@ -5,24 +5,24 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Entry, HISTORY, Happening, Kind, readable};
+use super::{Entry, HISTORY_QUERY, Happening, Kind, parse_known_items};
 use crate::node::Node;
-use crate::node::tests::{PATIENCE, address, command, config, start, three};
+use crate::node::tests::{TEST_TIMEOUT, address, command, config, start, three_nodes};
 use crate::transport::MemoryNetwork;
 
 async fn reports(node: &Node) -> Vec<(String, Option<Value>)> {
-    let told = timeout(PATIENCE, node.reports()).await.unwrap().into_iter();
-    let read =
+    let answers = timeout(TEST_TIMEOUT, node.reports()).await.unwrap().into_iter();
+    let parse =
         |report: Box<serde_json::value::RawValue>| serde_json::from_str(report.get()).unwrap();
-    told.map(|told| (told.id, told.report.map(read))).collect()
+    answers.map(|answer| (answer.id, answer.report.map(parse))).collect()
 }
 
 /// Waits until a node tells of something like this.
-async fn until(node: &Node, is_it: impl Fn(&Happening) -> bool) -> Vec<Happening> {
-    let deadline = Instant::now() + PATIENCE;
+async fn until(node: &Node, predicate: impl Fn(&Happening) -> bool) -> Vec<Happening> {
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         let history = node.history().await;
-        if history.iter().any(&is_it) {
+        if history.iter().any(&predicate) {
             return history;
         }
         assert!(Instant::now() < deadline, "{history:?}");
@@ -31,9 +31,9 @@ async fn until(node: &Node, is_it: impl Fn(&Happening) -> bool) -> Vec<Happening
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_node_shows_all_and_names_the_one_that_does_not_answer() {
+async fn every_node_reports_on_all_including_unresponsive_ones() {
     let network = MemoryNetwork::new(1);
-    let nodes = three(&network).await;
+    let nodes = three_nodes(&network).await;
     nodes[0].command(command("SET a 1")).await.unwrap();
     for node in &nodes {
         let all = reports(node).await;
@@ -52,9 +52,9 @@ async fn any_node_shows_all_and_names_the_one_that_does_not_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_leaves_and_one_that_is_cut_off_stand_in_the_history_once() {
+async fn a_leave_appears_in_the_history_once() {
     let network = MemoryNetwork::new(1);
-    let nodes = three(&network).await;
+    let nodes = three_nodes(&network).await;
     nodes[0].leave().await;
     let history = until(&nodes[1], |it| it.kind == Kind::Left).await;
     let left: Vec<_> = history.iter().filter(|it| it.kind == Kind::Left).collect();
@@ -63,58 +63,61 @@ async fn a_node_that_leaves_and_one_that_is_cut_off_stand_in_the_history_once() 
     assert!(
         history.iter().any(|it| it.kind == Kind::Leader && it.text.ends_with(" became the leader"))
     );
-    let decided = history.iter().filter(|it| it.kind == Kind::Votes).count();
-    assert!(decided > 0, "the vote of the node that left was taken from it: {history:?}");
+    let decisions = history.iter().filter(|it| it.kind == Kind::Votes).count();
+    assert!(decisions > 0, "the vote of the node that left was taken from it: {history:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_without_a_vote_tells_a_clean_leave_from_a_crash() {
+async fn an_observer_distinguishes_a_clean_leave_from_a_crash() {
     let network = MemoryNetwork::new(1);
-    let _voters = three(&network).await;
+    let _voters = three_nodes(&network).await;
     let mut others = Vec::new();
     for number in 4..=6 {
         let mut config = config(number, &[1, 2, 3], 1);
         config.node.vote = false;
         let other = start(&network, number, config).await;
-        timeout(PATIENCE, other.ready()).await.unwrap();
+        timeout(TEST_TIMEOUT, other.ready()).await.unwrap();
         others.push(other);
     }
     others[1].leave().await;
     network.isolate(address(6));
     until(&others[0], |it| it.text == "node-6 stopped answering and was removed").await;
-    let last = |of: &Node| {
-        let mut own = others[0].own_history().into_iter();
-        own.rfind(|it| it.node == Some(of.id().to_string())).map(|it| it.happening.kind)
+    let last_kind = |node: &Node| {
+        let mut entries = others[0].local_history().into_iter();
+        entries.rfind(|it| it.node == Some(node.id().to_string())).map(|it| it.happening.kind)
     };
-    let deadline = Instant::now() + PATIENCE;
-    while (last(&others[1]), last(&others[2])) != (Some(Kind::Left), Some(Kind::Gone)) {
-        assert!(Instant::now() < deadline, "{:?}", others[0].own_history());
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while (last_kind(&others[1]), last_kind(&others[2])) != (Some(Kind::Left), Some(Kind::Gone)) {
+        assert!(Instant::now() < deadline, "{:?}", others[0].local_history());
         sleep(Duration::from_millis(100)).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn history_is_read_in_both_directions_beside_release_0_2() {
+async fn the_history_format_is_compatible_with_release_0_2() {
     let network = MemoryNetwork::new(1);
-    let [one, two, three] = three(&network).await;
+    let [one, two, three] = three_nodes(&network).await;
     let claim = one.claim(b"room:1").await.unwrap().unwrap();
     claim.release(Some("saved".into())).await.unwrap();
     let _claim = two.claim(b"room:1").await.unwrap().unwrap();
     three.leave().await;
     until(&one, |it| it.text == "room 1 moved from node-1 to node-2").await;
-    let sent = two.tell_of_itself(HISTORY).unwrap();
+    let sent = two.answer_query(HISTORY_QUERY).unwrap();
     let read: Vec<Happening> = serde_json::from_str(sent.get()).unwrap();
     assert!(read.iter().any(|it| it.kind == Kind::Left), "{read:?}");
     assert!(read.iter().all(|it| it.kind <= Kind::Formed), "0.2.0 knows no later kind: {read:?}");
 
     let others = r#"[{"at_ms":1,"kind":"new","about":"","text":""},{"at_ms":2,"kind":"died","about":"a","text":"t"}]"#;
-    assert_eq!(readable::<Entry>(others), [Entry::new(2, Kind::Died, "a".into(), "t".into())]);
+    assert_eq!(
+        parse_known_items::<Entry>(others),
+        [Entry::new(2, Kind::Died, "a".into(), "t".into())]
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_are_shown_with_the_process_that_they_go_with() {
+async fn bound_keys_are_listed_with_their_owner() {
     let network = MemoryNetwork::new(1);
-    let [one, two, _three] = three(&network).await;
+    let [one, two, _three] = three_nodes(&network).await;
     let bound = one.bound();
     bound.command(command("SET mine 1")).await.unwrap();
     bound.command(command("HSET rooms a 1 b 2")).await.unwrap();

@@ -18,7 +18,7 @@ fn name(channel: &'static str) -> Name {
 }
 
 fn subscriber() -> SubscriberId {
-    Table::<()>::new(TableLimits { name: 1, per_subscriber: 1, all: 1 }).add(())
+    Table::<()>::new(TableLimits { name: 1, per_subscriber: 1, total: 1 }).add(())
 }
 
 /// A listener that hears these publishers.
@@ -59,36 +59,36 @@ fn publisher_withholds_what_is_pruned_until_it_is_grafted() {
     assert_eq!(interest.pruners(Kind::Channel, b"c"), [one, other]);
     assert_eq!(interest.pruners(Kind::Pattern, b"c"), [one, other]);
     assert!(interest.pruners(Kind::Sharded, b"c").is_empty());
-    assert_eq!(interest.tally(one).held, 2);
+    assert_eq!(interest.stats(one).received, 2);
     let names = [name("c"), name("never pruned")];
-    let acknowledged = interest.handle(Event::GraftAsked { peer: one, id: 7, names: &names });
+    let acknowledged = interest.handle(Event::GraftRequested { peer: one, id: 7, names: &names });
     assert_eq!(acknowledged, [Action::Acknowledge { peer: one, id: 7 }]);
     assert_eq!(interest.pruners(Kind::Channel, b"c"), [other]);
-    assert_eq!(interest.handle(Event::Unpruned(other)), []);
+    assert_eq!(interest.handle(Event::PeerReset(other)), []);
     assert!(interest.pruners(Kind::Channel, b"c").is_empty());
     assert_eq!(interest.pruners(Kind::Channel, b"d"), [one]);
-    interest.held.check(LIMITS);
+    interest.remote.check(LIMITS);
 }
 
 #[test]
-fn publisher_without_space_forgets_what_is_not_used() {
+fn full_publisher_table_evicts_unused_channels() {
     let limits = Limits { prunes: 3, ..LIMITS };
     let mut interest = Interest::new(limits);
     for channel in ["a", "b", "c"] {
         interest.handle(Event::Pruned { peer: peer(1), names: vec![name(channel)] });
     }
     interest.handle(Event::Pruned { peer: peer(1), names: vec![name("d")] });
-    assert_eq!(interest.tally(peer(1)).held, 3);
+    assert_eq!(interest.stats(peer(1)).received, 3);
     // Looking a channel up means that something was published to it.
     for round in ["e", "f", "g", "h", "i"] {
         assert_eq!(interest.pruners(Kind::Channel, b"d"), [peer(1)], "{round}");
         interest.handle(Event::Pruned { peer: peer(1), names: vec![name(round)] });
-        interest.held.check(limits);
+        interest.remote.check(limits);
     }
 }
 
 #[test]
-fn nothing_pruned_is_nothing_to_wait_for() {
+fn subscribing_to_unpruned_channel_does_not_wait() {
     let mut interest = listener(LIMITS, &[1, 2]);
     assert_eq!(subscribe(&mut interest, Kind::Channel, "c"), []);
     prune(&mut interest, 1, "d");
@@ -112,40 +112,40 @@ fn subscription_waits_for_every_publisher_that_was_told_not_to_send() {
     (0..1_000).for_each(|_| assert_eq!(unwanted(&mut interest, 1, "c"), []));
     let acknowledge = |number, id| Event::Acknowledged { publisher: peer(number), id };
     assert_eq!(interest.handle(acknowledge(1, 1)), []);
-    let wrong = Action::Refuse { publisher: peer(1), id: 2 };
-    assert_eq!(interest.handle(acknowledge(1, 2)), [wrong]);
-    interest.handle(Event::GivenUp(second));
+    let refusal = Action::Refuse { publisher: peer(1), id: 2 };
+    assert_eq!(interest.handle(acknowledge(1, 2)), [refusal]);
+    interest.handle(Event::Cancelled(second));
     assert_eq!(interest.handle(acknowledge(2, 2)), [Action::Resolved(first)]);
-    assert!(interest.noted.is_quiet());
-    let wrong = Action::Refuse { publisher: peer(2), id: 2 };
-    assert_eq!(interest.handle(acknowledge(2, 2)), [wrong]);
-    assert_eq!(interest.tally(peer(1)), Tally { held: 0, made: 0, grafts: 1 });
+    assert!(interest.local.is_idle());
+    let refusal = Action::Refuse { publisher: peer(2), id: 2 };
+    assert_eq!(interest.handle(acknowledge(2, 2)), [refusal]);
+    assert_eq!(interest.stats(peer(1)), PruneStats { received: 0, sent: 0, grafts: 1 });
 }
 
 #[test]
-fn publisher_that_has_forgotten_is_told_again_after_many_more() {
+fn prune_is_resent_if_publisher_keeps_sending() {
     let mut interest = listener(LIMITS, &[1]);
     prune(&mut interest, 1, "c");
-    let again = (0..10_000).filter(|_| !unwanted(&mut interest, 1, "c").is_empty()).count();
-    assert_eq!(again, 10_003 / (3 * 64));
+    let resends = (0..10_000).filter(|_| !unwanted(&mut interest, 1, "c").is_empty()).count();
+    assert_eq!(resends, 10_003 / (3 * 64));
 }
 
 #[test]
-fn broken_stream_resolves_and_is_told_at_once_and_when_there_is_a_newer_one() {
+fn broken_stream_reports_loss_immediately_and_on_reconnect() {
     let mut interest = listener(LIMITS, &[1]);
     prune(&mut interest, 1, "c");
     subscribe(&mut interest, Kind::Channel, "c");
     let (publisher, subscriber) = (peer(1), subscriber());
-    let tell = Action::Tell { subscriber, publisher };
+    let report = Action::ReportLoss { subscriber, publisher };
     let closed = interest.handle(Event::Closed { publisher, is_clean: false });
-    assert_eq!(closed, [Action::Resolved(Ticket(2)), tell.clone()]);
+    assert_eq!(closed, [Action::Resolved(Ticket(2)), report.clone()]);
     // A subscriber that comes meanwhile is not held up.
-    let told = subscribe(&mut interest, Kind::Channel, "c");
-    assert_eq!(told, std::slice::from_ref(&tell));
+    let actions = subscribe(&mut interest, Kind::Channel, "c");
+    assert_eq!(actions, std::slice::from_ref(&report));
     assert_eq!(unwanted(&mut interest, 1, "e"), []);
-    assert_eq!(interest.handle(Event::Opened(publisher)), [tell]);
+    assert_eq!(interest.handle(Event::Opened(publisher)), [report]);
     assert_eq!(subscribe(&mut interest, Kind::Channel, "c"), []);
-    assert!(interest.noted.is_quiet());
+    assert!(interest.local.is_idle());
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn newer_stream_and_clean_end_lose_nothing() {
         subscribe(&mut interest, Kind::Channel, "c");
         assert_eq!(interest.handle(event), [Action::Resolved(Ticket(2))]);
         assert_eq!(subscribe(&mut interest, Kind::Channel, "c"), []);
-        interest.noted.check(LIMITS);
+        interest.local.check(LIMITS);
     }
 }
 
@@ -169,9 +169,9 @@ fn gone_subscribers_and_publishers_leave_nothing_behind() {
     let closed = interest.handle(Event::Closed { publisher: peer(1), is_clean: false });
     assert_eq!(closed, [Action::Resolved(Ticket(2))]);
     interest.handle(Event::Forgotten(peer(1)));
-    assert_eq!(interest.tally(peer(1)), Tally::default());
-    assert!(interest.noted.is_quiet());
-    interest.noted.check(LIMITS);
+    assert_eq!(interest.stats(peer(1)), PruneStats::default());
+    assert!(interest.local.is_idle());
+    interest.local.check(LIMITS);
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn large_patterns_graft_in_pieces() {
     let size = |action: &Action| {
         if let Action::Graft { names, .. } = action { names.len() } else { 0 }
     };
-    let asked: Vec<usize> = actions.iter().map(size).collect();
-    assert!(asked.len() > 3 && asked.iter().all(|count| *count <= 5), "{asked:?}");
-    assert_eq!(asked.iter().sum::<usize>(), 40);
+    let sizes: Vec<usize> = actions.iter().map(size).collect();
+    assert!(sizes.len() > 3 && sizes.iter().all(|count| *count <= 5), "{sizes:?}");
+    assert_eq!(sizes.iter().sum::<usize>(), 40);
 }

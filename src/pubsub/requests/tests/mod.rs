@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 
-use super::asking::{self, Action, Asking, Event, ResponderSite};
 use super::frame::Refusal;
+use super::pending::{self, Action, Event, PendingRequests, ResponderSite};
 use super::responders::{self, Choice, ResponderId, Responders};
 use super::*;
 
@@ -30,7 +30,7 @@ fn index(peer: NodeId) -> usize {
 #[derive(Clone, Debug)]
 enum Frame {
     Seek { id: u64, channel: Bytes },
-    Sought { id: u64, is_here: bool },
+    SeekReply { id: u64, has_responder: bool },
     Request { attempt: u64, id: u64, channel: Bytes },
     Reply { id: u64 },
     Refused { id: u64, refusal: Refusal },
@@ -44,13 +44,13 @@ struct Link {
     attempt: Option<u64>,
     /// What waits; it outlives streams.
     outbox: VecDeque<Frame>,
-    back: VecDeque<Frame>,
+    return_path: VecDeque<Frame>,
 }
 
 /// A request as its responder holds it.
 #[derive(Clone, Debug)]
 struct OpenRequest {
-    asker: usize,
+    requester: usize,
     id: u64,
     attempt: u64,
     is_taken: bool,
@@ -58,10 +58,10 @@ struct OpenRequest {
 
 #[derive(Debug)]
 struct Node {
-    asking: Asking,
+    pending: PendingRequests,
     responders: Responders,
     /// What each responder has, in order.
-    held: BTreeMap<ResponderId, VecDeque<OpenRequest>>,
+    queues: BTreeMap<ResponderId, VecDeque<OpenRequest>>,
     names: BTreeMap<ResponderId, Bytes>,
 }
 
@@ -69,12 +69,12 @@ struct Node {
 struct World {
     nodes: Vec<Node>,
     links: BTreeMap<(usize, usize), Link>,
-    last: u64,
+    last_id: u64,
     /// Who asked, what, and which nodes have had a responder since without a break.
     open: BTreeMap<u64, (usize, Bytes, BTreeSet<usize>)>,
     ended: BTreeMap<u64, Result<Bytes, RequestError>>,
     given_up: BTreeSet<u64>,
-    taken: BTreeMap<u64, usize>,
+    deliveries: BTreeMap<u64, usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -114,19 +114,19 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 impl World {
     fn new() -> Self {
         let node = |_| Node {
-            asking: Asking::new(asking::Limits { requests: 20, bytes: 1_000_000 }),
+            pending: PendingRequests::new(pending::Limits { requests: 20, bytes: 1_000_000 }),
             responders: Responders::new(responders::Limits {
                 name: 100,
                 responders: 4,
                 requests: 3,
                 bytes: 1_000_000,
             }),
-            held: BTreeMap::new(),
+            queues: BTreeMap::new(),
             names: BTreeMap::new(),
         };
         let nodes = (0..NODES).map(node).collect();
-        let (links, open, ended, given_up, taken) = Default::default();
-        let mut world = Self { nodes, links, last: 0, open, ended, given_up, taken };
+        let (links, open, ended, given_up, deliveries) = Default::default();
+        let mut world = Self { nodes, links, last_id: 0, open, ended, given_up, deliveries };
         for (from, to) in pairs() {
             world.play(Step::Up { from, to }).unwrap();
         }
@@ -139,14 +139,14 @@ impl World {
 
     /// Lets a node's requests take in what happened, and does what follows.
     fn handle(&mut self, node: usize, event: Event) -> TestCaseResult {
-        let mut actions = VecDeque::from(self.nodes[node].asking.handle(event));
+        let mut actions = VecDeque::from(self.nodes[node].pending.handle(event));
         while let Some(action) = actions.pop_front() {
             let next = match action {
-                Action::Give { id, channel, .. } => {
-                    let held = OpenRequest { asker: node, id, attempt: 0, is_taken: false };
-                    let refusal = self.give(node, &channel, held);
+                Action::Dispatch { id, channel, .. } => {
+                    let request = OpenRequest { requester: node, id, attempt: 0, is_taken: false };
+                    let refusal = self.dispatch(node, &channel, request);
                     refusal.map(|refusal| Event::Refused {
-                        place: ResponderSite::Here,
+                        site: ResponderSite::Local,
                         id,
                         refusal,
                     })
@@ -171,41 +171,41 @@ impl World {
                 }
             };
             if let Some(event) = next {
-                actions.extend(self.nodes[node].asking.handle(event));
+                actions.extend(self.nodes[node].pending.handle(event));
             }
         }
         Ok(())
     }
 
     fn end(&mut self, node: usize, id: u64, result: Result<Bytes, RequestError>) -> TestCaseResult {
-        let (asker, channel, there) = self.open.remove(&id).expect("a request ends once");
-        prop_assert_eq!(asker, node);
+        let (requester, channel, available) = self.open.remove(&id).expect("a request ends once");
+        prop_assert_eq!(requester, node);
         if result == Err(RequestError::NoResponders) {
             prop_assert!(
-                there.is_empty(),
+                available.is_empty(),
                 "{:?} had a responder all the time: {:?}",
                 channel,
-                there
+                available
             );
         }
         if result.is_ok() {
-            prop_assert_eq!(self.taken.get(&id), Some(&1));
+            prop_assert_eq!(self.deliveries.get(&id), Some(&1));
         }
         self.ended.insert(id, result);
         Ok(())
     }
 
-    fn give(&mut self, node: usize, channel: &Bytes, held: OpenRequest) -> Option<Refusal> {
-        let Node { responders, held: all, .. } = &mut self.nodes[node];
+    fn dispatch(&mut self, node: usize, channel: &Bytes, request: OpenRequest) -> Option<Refusal> {
+        let Node { responders, queues, .. } = &mut self.nodes[node];
         match responders.choose(channel, 1) {
             Choice::Chosen(responder) => {
-                all.get_mut(&responder).unwrap().push_back(held);
+                queues.get_mut(&responder).unwrap().push_back(request);
                 None
             }
             Choice::Busy { waiting, limit, .. } => {
                 Some(Refusal::Busy { waiting, limit, is_bytes: false })
             }
-            Choice::Nobody => Some(Refusal::Nobody),
+            Choice::NoResponder => Some(Refusal::NoResponder),
         }
     }
 
@@ -213,21 +213,21 @@ impl World {
     fn answer(
         &mut self,
         node: usize,
-        held: &OpenRequest,
+        request: &OpenRequest,
         answer: Result<(), Refusal>,
     ) -> TestCaseResult {
-        let id = held.id;
-        if held.asker == node {
-            let place = ResponderSite::Here;
+        let id = request.id;
+        if request.requester == node {
+            let site = ResponderSite::Local;
             let event = match answer {
-                Ok(()) => Event::Replied { place, id, payload: Bytes::new() },
-                Err(refusal) => Event::Refused { place, id, refusal },
+                Ok(()) => Event::Replied { site, id, payload: Bytes::new() },
+                Err(refusal) => Event::Refused { site, id, refusal },
             };
             return self.handle(node, event);
         }
-        let link = self.link(held.asker, node);
-        if link.attempt == Some(held.attempt) {
-            link.back.push_back(match answer {
+        let link = self.link(request.requester, node);
+        if link.attempt == Some(request.attempt) {
+            link.return_path.push_back(match answer {
                 Ok(()) => Frame::Reply { id },
                 Err(refusal) => Frame::Refused { id, refusal },
             });
@@ -236,11 +236,11 @@ impl World {
     }
 
     /// Forgets what is not so any more of those who had a responder all the time.
-    fn note(&mut self) {
-        for (asker, channel, there) in self.open.values_mut() {
-            there.retain(|node| {
-                let is_linked =
-                    node == asker || self.links.get(&(*asker, *node)).is_some_and(|l| l.is_linked);
+    fn update_available(&mut self) {
+        for (requester, channel, available) in self.open.values_mut() {
+            available.retain(|node| {
+                let is_linked = node == requester
+                    || self.links.get(&(*requester, *node)).is_some_and(|l| l.is_linked);
                 is_linked && self.nodes[*node].responders.has(channel)
             });
         }
@@ -250,44 +250,48 @@ impl World {
         match step {
             Step::Ask { node, channel } => self.ask(node, Bytes::from_static(CHANNELS[channel]))?,
             Step::GiveUp { which } => {
-                let Some((&id, (asker, ..))) = self.open.iter().nth(which) else { return Ok(()) };
-                let asker = *asker;
+                let Some((&id, (requester, ..))) = self.open.iter().nth(which) else {
+                    return Ok(());
+                };
+                let requester = *requester;
                 self.open.remove(&id);
                 self.given_up.insert(id);
-                self.handle(asker, Event::GivenUp { id })?;
+                self.handle(requester, Event::Cancelled { id })?;
             }
             Step::Open { node, channel } => {
-                let Node { responders, held, names, .. } = &mut self.nodes[node];
+                let Node { responders, queues, names, .. } = &mut self.nodes[node];
                 if let Ok(id) = responders.open(CHANNELS[channel]) {
-                    held.insert(id, VecDeque::new());
+                    queues.insert(id, VecDeque::new());
                     names.insert(id, Bytes::from_static(CHANNELS[channel]));
                 }
             }
             Step::Close { node, which } => self.close(node, which)?,
             Step::Take { node, which } => {
-                let Some(held) = self.nodes[node].held.values_mut().nth(which) else {
+                let Some(queue) = self.nodes[node].queues.values_mut().nth(which) else {
                     return Ok(());
                 };
-                if let Some(held) = held.iter_mut().find(|held| !held.is_taken) {
-                    held.is_taken = true;
-                    *self.taken.entry(held.id).or_default() += 1;
+                if let Some(request) = queue.iter_mut().find(|request| !request.is_taken) {
+                    request.is_taken = true;
+                    *self.deliveries.entry(request.id).or_default() += 1;
                 }
             }
             Step::Answer { node, which, declines } => {
-                let Node { held, responders, .. } = &mut self.nodes[node];
-                let Some((id, all)) = held.iter_mut().nth(which) else { return Ok(()) };
-                let Some(at) = all.iter().position(|held| held.is_taken) else { return Ok(()) };
-                let held = all.remove(at).unwrap();
-                responders.done(*id, 1);
+                let Node { queues, responders, .. } = &mut self.nodes[node];
+                let Some((id, queue)) = queues.iter_mut().nth(which) else { return Ok(()) };
+                let Some(at) = queue.iter().position(|request| request.is_taken) else {
+                    return Ok(());
+                };
+                let request = queue.remove(at).unwrap();
+                responders.release(*id, 1);
                 let answer = if declines { Err(Refusal::Declined) } else { Ok(()) };
-                self.answer(node, &held, answer)?;
+                self.answer(node, &request, answer)?;
             }
             Step::Deliver { from, to, is_back } => self.deliver(from, to, is_back)?,
             Step::Up { from, to } => self.up(from, to)?,
             Step::Down { from, to } => {
                 let link = self.link(from, to);
                 if link.attempt.take().is_some() {
-                    link.back.clear();
+                    link.return_path.clear();
                     // What was written already is lost.
                     let lost = link.outbox.len() / 2;
                     link.outbox.drain(..lost);
@@ -297,38 +301,38 @@ impl World {
             Step::Unlink { from, to } => {
                 if from != to {
                     *self.link(from, to) = Link::default();
-                    self.note();
+                    self.update_available();
                     self.handle(from, Event::Unlinked(id(to)))?;
                 }
             }
         }
-        self.note();
+        self.update_available();
         Ok(())
     }
 
     fn ask(&mut self, node: usize, channel: Bytes) -> TestCaseResult {
-        if self.nodes[node].asking.refusal(1).is_some() {
-            prop_assert_eq!(self.nodes[node].asking.len(), 20);
+        if self.nodes[node].pending.check_limits(1).is_some() {
+            prop_assert_eq!(self.nodes[node].pending.len(), 20);
             return Ok(());
         }
-        self.last += 1;
-        let id = self.last;
+        self.last_id += 1;
+        let id = self.last_id;
         self.open.insert(id, (node, channel.clone(), (0..NODES).collect()));
-        self.note();
+        self.update_available();
         self.handle(node, Event::Asked { id, channel, payload: Bytes::new() })
     }
 
     fn close(&mut self, node: usize, which: usize) -> TestCaseResult {
-        let Node { responders, held, names, .. } = &mut self.nodes[node];
-        let Some(responder) = held.keys().nth(which).copied() else { return Ok(()) };
-        let (held, name) = (held.remove(&responder).unwrap(), names.remove(&responder).unwrap());
+        let Node { responders, queues, names, .. } = &mut self.nodes[node];
+        let Some(responder) = queues.keys().nth(which).copied() else { return Ok(()) };
+        let (queue, name) = (queues.remove(&responder).unwrap(), names.remove(&responder).unwrap());
         responders.close(responder);
-        self.note();
-        for held in held {
-            if held.is_taken {
-                self.answer(node, &held, Err(Refusal::Declined))?;
-            } else if let Some(refusal) = self.give(node, &name, held.clone()) {
-                self.answer(node, &held, Err(refusal))?;
+        self.update_available();
+        for request in queue {
+            if request.is_taken {
+                self.answer(node, &request, Err(Refusal::Declined))?;
+            } else if let Some(refusal) = self.dispatch(node, &name, request.clone()) {
+                self.answer(node, &request, Err(refusal))?;
             }
         }
         Ok(())
@@ -338,8 +342,8 @@ impl World {
         if from == to || self.link(from, to).attempt.is_some() {
             return Ok(());
         }
-        self.last += 1;
-        let attempt = self.last;
+        self.last_id += 1;
+        let attempt = self.last_id;
         let link = self.link(from, to);
         let is_new = !link.is_linked;
         link.is_linked = true;
@@ -353,37 +357,37 @@ impl World {
     fn deliver(&mut self, from: usize, to: usize, is_back: bool) -> TestCaseResult {
         let link = self.link(from, to);
         let Some(stream) = link.attempt else { return Ok(()) };
-        let frame = if is_back { link.back.pop_front() } else { link.outbox.pop_front() };
-        let (peer, place) = (id(to), ResponderSite::At(id(to)));
+        let frame = if is_back { link.return_path.pop_front() } else { link.outbox.pop_front() };
+        let (peer, site) = (id(to), ResponderSite::Peer(id(to)));
         match frame {
             None => Ok(()),
             Some(Frame::Seek { id, channel }) => {
-                let is_here = self.nodes[to].responders.has(&channel);
-                self.link(from, to).back.push_back(Frame::Sought { id, is_here });
+                let has_responder = self.nodes[to].responders.has(&channel);
+                self.link(from, to).return_path.push_back(Frame::SeekReply { id, has_responder });
                 Ok(())
             }
             Some(Frame::Request { attempt, id, channel }) if attempt == stream => {
-                let held = OpenRequest { asker: from, id, attempt, is_taken: false };
-                let refusal = self.give(to, &channel, held);
-                let back = &mut self.link(from, to).back;
+                let request = OpenRequest { requester: from, id, attempt, is_taken: false };
+                let refusal = self.dispatch(to, &channel, request);
+                let back = &mut self.link(from, to).return_path;
                 back.extend(refusal.map(|refusal| Frame::Refused { id, refusal }));
                 Ok(())
             }
             Some(Frame::Request { .. }) => Ok(()),
-            Some(Frame::Sought { id, is_here }) => {
-                self.handle(from, Event::Sought { peer, id, is_here })
+            Some(Frame::SeekReply { id, has_responder }) => {
+                self.handle(from, Event::SeekReply { peer, id, has_responder })
             }
             Some(Frame::Reply { id }) => {
-                self.handle(from, Event::Replied { place, id, payload: Bytes::new() })
+                self.handle(from, Event::Replied { site, id, payload: Bytes::new() })
             }
             Some(Frame::Refused { id, refusal }) => {
-                self.handle(from, Event::Refused { place, id, refusal })
+                self.handle(from, Event::Refused { site, id, refusal })
             }
         }
     }
 
     /// Lets everything come to rest with all links up, and checks what must hold then.
-    fn rest(mut self) -> TestCaseResult {
+    fn settle(mut self) -> TestCaseResult {
         for _ in 0..200 {
             for (from, to) in pairs() {
                 self.play(Step::Up { from, to })?;
@@ -398,9 +402,9 @@ impl World {
         }
         prop_assert!(self.open.is_empty(), "{:?} never ended", self.open);
         for node in &self.nodes {
-            prop_assert_eq!(node.asking.len(), 0);
+            prop_assert_eq!(node.pending.len(), 0);
         }
-        for (request, count) in &self.taken {
+        for (request, count) in &self.deliveries {
             prop_assert_eq!(*count, 1, "request {} was taken twice", request);
             if let Some(Err(error)) = self.ended.get(request) {
                 prop_assert!(!error.effect_is_none(), "request {} was taken: {}", request, error);
@@ -424,38 +428,38 @@ proptest! {
         for step in steps {
             world.play(step)?;
         }
-        world.rest()?;
+        world.settle()?;
     }
 }
 
 #[test]
-fn answers_that_nobody_waits_for_are_ignored() {
-    let mut asking = Asking::new(asking::Limits { requests: 1, bytes: 1 });
-    let (peer, place) = (id(1), ResponderSite::At(id(1)));
+fn unexpected_answers_are_ignored() {
+    let mut pending = PendingRequests::new(pending::Limits { requests: 1, bytes: 1 });
+    let (peer, site) = (id(1), ResponderSite::Peer(id(1)));
     for id in 0..3 {
-        assert_eq!(asking.handle(Event::Sought { peer, id, is_here: true }), []);
-        assert_eq!(asking.handle(Event::Replied { place, id, payload: Bytes::new() }), []);
+        assert_eq!(pending.handle(Event::SeekReply { peer, id, has_responder: true }), []);
+        assert_eq!(pending.handle(Event::Replied { site, id, payload: Bytes::new() }), []);
         let refusal = Refusal::Declined;
-        assert_eq!(asking.handle(Event::Refused { place, id, refusal }), []);
+        assert_eq!(pending.handle(Event::Refused { site, id, refusal }), []);
     }
-    asking.handle(Event::Linked(peer));
-    asking.handle(Event::Linked(id(2)));
-    asking.handle(Event::Up { peer, attempt: 1 });
+    pending.handle(Event::Linked(peer));
+    pending.handle(Event::Linked(id(2)));
+    pending.handle(Event::Up { peer, attempt: 1 });
     let (channel, payload) = (Bytes::from_static(b"jobs"), Bytes::new());
-    asking.handle(Event::Asked { id: 1, channel: channel.clone(), payload });
-    let refusal = Refusal::Nobody;
+    pending.handle(Event::Asked { id: 1, channel: channel.clone(), payload });
+    let refusal = Refusal::NoResponder;
     let seek = Action::Seek { peer, id: 1, channel };
     assert_eq!(
-        asking.handle(Event::Refused { place: ResponderSite::Here, id: 1, refusal }),
+        pending.handle(Event::Refused { site: ResponderSite::Local, id: 1, refusal }),
         [seek]
     );
     // Not before it was sent there, and not from elsewhere.
-    assert_eq!(asking.handle(Event::Refused { place, id: 1, refusal }), []);
-    let from_stranger = Event::Sought { peer: id(0), id: 1, is_here: true };
-    assert_eq!(asking.handle(from_stranger), []);
-    let sent = asking.handle(Event::Sought { peer, id: 1, is_here: true });
+    assert_eq!(pending.handle(Event::Refused { site, id: 1, refusal }), []);
+    let from_stranger = Event::SeekReply { peer: id(0), id: 1, has_responder: true };
+    assert_eq!(pending.handle(from_stranger), []);
+    let sent = pending.handle(Event::SeekReply { peer, id: 1, has_responder: true });
     assert!(matches!(sent[..], [Action::Send { attempt: 1, id: 1, .. }]), "{sent:?}");
-    let place = ResponderSite::At(id(2));
-    assert_eq!(asking.handle(Event::Replied { place, id: 1, payload: Bytes::new() }), []);
-    assert_eq!(asking.was_sent(1), Some(true));
+    let site = ResponderSite::Peer(id(2));
+    assert_eq!(pending.handle(Event::Replied { site, id: 1, payload: Bytes::new() }), []);
+    assert_eq!(pending.was_sent(1), Some(true));
 }

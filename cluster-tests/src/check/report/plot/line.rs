@@ -25,7 +25,7 @@ pub struct Band {
     /// Which colour it has, from 0.
     pub colour: usize,
     /// What is told about it.
-    pub words: String,
+    pub tooltip: String,
 }
 
 /// What is plotted.
@@ -58,24 +58,24 @@ impl LinePlot {
     #[must_use]
     pub fn draw(&self) -> String {
         let mut svg = Svg::new(WIDTH, HEIGHT);
-        let across = Scale::linear(0.0, self.end, [LEFT, WIDTH - RIGHT]);
-        let up = self.up();
+        let x_axis = Scale::linear(0.0, self.end, [LEFT, WIDTH - RIGHT]);
+        let y_axis = self.y_axis();
         svg.text([LEFT, 16.0], "start", "title", &self.title);
         for band in &self.bands {
-            let (from, to) = (across.at(band.from), across.at(band.to));
+            let (from, to) = (x_axis.at(band.from), x_axis.at(band.to));
             let class = format!("band k{}", band.colour % 8);
             svg.rect(
                 [from, TOP],
                 [(to - from).max(1.0), HEIGHT - TOP - BOTTOM],
                 &class,
-                &band.words,
+                &band.tooltip,
             );
         }
-        grid(&mut svg, &up, self.unit, [LEFT, WIDTH - RIGHT], 4.0);
-        time_axis(&mut svg, &across, [TOP, HEIGHT - BOTTOM]);
+        grid(&mut svg, &y_axis, self.unit, [LEFT, WIDTH - RIGHT], 4.0);
+        time_axis(&mut svg, &x_axis, [TOP, HEIGHT - BOTTOM]);
         for (number, series) in self.series.iter().enumerate() {
             let class = format!("line stroke k{}", number % 8);
-            svg.path(&path(&series.points, &across, &up), &class, &series.name);
+            svg.path(&path(&series.points, &x_axis, &y_axis), &class, &series.name);
         }
         let names = self.series.iter().map(|series| series.name.as_str());
         if self.series.len() > 1 {
@@ -88,7 +88,7 @@ impl LinePlot {
         svg.finish(&self.title)
     }
 
-    fn up(&self) -> Scale {
+    fn y_axis(&self) -> Scale {
         let values = || {
             let points = self.series.iter().flat_map(|series| &series.points);
             points.map(|(_, value)| *value).filter(|value| value.is_finite())
@@ -106,18 +106,18 @@ impl LinePlot {
 }
 
 /// Draws horizontal lines with their numbers.
-pub(super) fn grid(svg: &mut Svg, up: &Scale, unit: Unit, [left, right]: [f64; 2], count: f64) {
-    for tick in up.ticks(count, unit) {
-        let y = up.at(tick);
+pub(super) fn grid(svg: &mut Svg, y_axis: &Scale, unit: Unit, [left, right]: [f64; 2], count: f64) {
+    for tick in y_axis.ticks(count, unit) {
+        let y = y_axis.at(tick);
         svg.line([left, y], [right, y], "grid");
         svg.text([left - 8.0, y + 4.0], "end", "soft", &unit.text(tick));
     }
 }
 
 /// Draws the line at the bottom with times, and faint lines up from it.
-pub(super) fn time_axis(svg: &mut Svg, across: &Scale, [top, bottom]: [f64; 2]) {
-    for tick in across.ticks(10.0, Unit::Seconds) {
-        let x = across.at(tick);
+pub(super) fn time_axis(svg: &mut Svg, x_axis: &Scale, [top, bottom]: [f64; 2]) {
+    for tick in x_axis.ticks(10.0, Unit::Seconds) {
+        let x = x_axis.at(tick);
         svg.line([x, top], [x, bottom], "grid");
         svg.text([x, bottom + 16.0], "middle", "soft", &Unit::Seconds.text(tick));
     }
@@ -142,28 +142,28 @@ pub(crate) fn legend<'a>(svg: &mut Svg, y: f64, names: impl Iterator<Item = (Str
 /// Draws the grid of one row of several, with its title.
 pub(crate) fn frame(
     svg: &mut Svg,
-    across: &Scale,
-    (up, unit): (&Scale, Unit),
+    x_axis: &Scale,
+    (y_axis, unit): (&Scale, Unit),
     title: &str,
     [top, bottom]: [f64; 2],
 ) {
     svg.text([LEFT, top - 6.0], "start", "soft", title);
-    grid(svg, up, unit, [LEFT, WIDTH - RIGHT], 4.0);
-    time_axis(svg, across, [top, bottom]);
+    grid(svg, y_axis, unit, [LEFT, WIDTH - RIGHT], 4.0);
+    time_axis(svg, x_axis, [top, bottom]);
 }
 
 /// Writes a line through points; one that is no number breaks it.
-pub(crate) fn path(points: &[(f64, f64)], across: &Scale, up: &Scale) -> String {
+pub(crate) fn path(points: &[(f64, f64)], x_axis: &Scale, y_axis: &Scale) -> String {
     let mut path = String::new();
-    let mut is_broken = true;
+    let mut after_gap = true;
     for (time, value) in points {
         if !value.is_finite() {
-            is_broken = true;
+            after_gap = true;
             continue;
         }
-        let letter = if is_broken { 'M' } else { 'L' };
-        is_broken = false;
-        path.push_str(&format!("{letter}{:.1} {:.1}", across.at(*time), up.at(*value)));
+        let letter = if after_gap { 'M' } else { 'L' };
+        after_gap = false;
+        path.push_str(&format!("{letter}{:.1} {:.1}", x_axis.at(*time), y_axis.at(*value)));
     }
     path
 }

@@ -58,26 +58,32 @@ impl Svg {
     }
 
     /// Draws a rectangle, with words that are shown when the pointer rests on it.
-    pub fn rect(&mut self, [x, y]: [f64; 2], [width, height]: [f64; 2], class: &str, words: &str) {
+    pub fn rect(
+        &mut self,
+        [x, y]: [f64; 2],
+        [width, height]: [f64; 2],
+        class: &str,
+        tooltip: &str,
+    ) {
         let (width, height) = (width.max(0.0), height.max(0.0));
         self.push(format_args!(
             "<rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" class=\"{class}\""
         ));
-        self.close("rect", words);
+        self.close("rect", tooltip);
     }
 
     /// Draws a circle, with words that are shown when the pointer rests on it.
-    pub fn dot(&mut self, [x, y]: [f64; 2], radius: f64, class: &str, words: &str) {
+    pub fn dot(&mut self, [x, y]: [f64; 2], radius: f64, class: &str, tooltip: &str) {
         self.push(format_args!(
             "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"{radius:.1}\" class=\"{class}\""
         ));
-        self.close("circle", words);
+        self.close("circle", tooltip);
     }
 
     /// Draws a path.
-    pub fn path(&mut self, data: &str, class: &str, words: &str) {
+    pub fn path(&mut self, data: &str, class: &str, tooltip: &str) {
         self.push(format_args!("<path d=\"{data}\" class=\"{class}\""));
-        self.close("path", words);
+        self.close("path", tooltip);
     }
 
     /// Draws many small boxes of one look as one path: much shorter than so many rectangles.
@@ -92,12 +98,12 @@ impl Svg {
         self.push(format_args!("\"/>\n"));
     }
 
-    fn close(&mut self, element: &str, words: &str) {
-        if words.is_empty() {
+    fn close(&mut self, element: &str, tooltip: &str) {
+        if tooltip.is_empty() {
             self.push(format_args!("/>\n"));
         } else {
-            let words = escape(words);
-            self.push(format_args!("><title>{words}</title></{element}>\n"));
+            let tooltip = escape(tooltip);
+            self.push(format_args!("><title>{tooltip}</title></{element}>\n"));
         }
     }
 

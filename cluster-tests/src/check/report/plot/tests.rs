@@ -61,10 +61,10 @@ fn hostile_text_stays_text() {
     svg.text([0.0, 0.0], "start", "title", HOSTILE);
     svg.rect([0.0; 2], [1.0; 2], "band", HOSTILE);
     svg.path("M0 0", "line", HOSTILE);
-    let drawn = svg.finish(HOSTILE);
-    assert_well_formed(&drawn);
-    assert_eq!(drawn.matches("<script").count(), 0);
-    assert_eq!(drawn.matches("&lt;script&gt;").count(), 4);
+    let image = svg.finish(HOSTILE);
+    assert_well_formed(&image);
+    assert_eq!(image.matches("<script").count(), 0);
+    assert_eq!(image.matches("&lt;script&gt;").count(), 4);
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn every_line_and_band_is_drawn_and_named() {
         name: name.into(),
         points: vec![(0.0, 1.0), (1.0, f64::NAN), (2.0, 5e9), (f64::INFINITY, -4.0)],
     };
-    let band = |from| Band { from, to: from + 0.5, colour: 9, words: format!("fault {from}") };
+    let band = |from| Band { from, to: from + 0.5, colour: 9, tooltip: format!("fault {from}") };
     for is_log in [false, true] {
         let plot = LinePlot {
             title: HOSTILE.into(),
@@ -83,11 +83,11 @@ fn every_line_and_band_is_drawn_and_named() {
             series: vec![series("n1"), series(HOSTILE)],
             bands: (0..100_u8).map(|at| band(f64::from(at))).collect(),
         };
-        let drawn = plot.draw();
-        assert_well_formed(&drawn);
-        assert_eq!(drawn.matches("class=\"band k1\"").count(), 100);
-        assert_eq!(drawn.matches("class=\"line stroke").count(), 2);
-        assert!(!drawn.contains("NaN") && !drawn.contains("inf"), "{drawn}");
+        let image = plot.draw();
+        assert_well_formed(&image);
+        assert_eq!(image.matches("class=\"band k1\"").count(), 100);
+        assert_eq!(image.matches("class=\"line stroke").count(), 2);
+        assert!(!image.contains("NaN") && !image.contains("inf"), "{image}");
     }
     let plot = LinePlot { series: Vec::new(), bands: Vec::new(), ..empty() };
     assert_well_formed(&plot.draw());
@@ -106,9 +106,9 @@ fn a_distribution_counts_every_number() {
         Sample { name: "two & more".into(), values: vec![1.0] },
         Sample::default(),
     ];
-    let drawn = histogram("gaps", Unit::Seconds, &samples);
-    assert_well_formed(&drawn);
-    let counts: u32 = drawn
+    let image = histogram("gaps", Unit::Seconds, &samples);
+    assert_well_formed(&image);
+    let counts: u32 = image
         .split("<title>one: ")
         .skip(1)
         .map(|rest| {
@@ -116,16 +116,16 @@ fn a_distribution_counts_every_number() {
         })
         .sum();
     assert_eq!(counts, 100);
-    let drawn = ecdf("gaps", Unit::Seconds, &samples);
-    assert_well_formed(&drawn);
-    let first = drawn.split("class=\"line stroke k0\"").next().unwrap_or_default();
+    let image = ecdf("gaps", Unit::Seconds, &samples);
+    assert_well_formed(&image);
+    let first = image.split("class=\"line stroke k0\"").next().unwrap_or_default();
     assert_eq!(first.rsplit("<path").next().unwrap_or_default().matches('V').count(), 100);
     assert_well_formed(&ecdf("none", Unit::Count, &[]));
     assert_well_formed(&histogram("none", Unit::Count, &[]));
 }
 
 #[test]
-fn axes_keep_to_their_pixels_and_ticks_to_the_axis() {
+fn positions_and_ticks_stay_within_the_axis() {
     let scale = Scale::log(1e-3, 10.0, [0.0, 400.0]);
     assert!((scale.at(0.1) - 200.0).abs() < 1e-6);
     assert!(scale.at(0.0).abs() < 1e-9 && (scale.at(1e9) - 400.0).abs() < 1e-6);

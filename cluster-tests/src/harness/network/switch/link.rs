@@ -9,10 +9,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::super::Cut;
-use crate::harness::chance::Chance;
+use crate::harness::rng::Rng;
 
 /// How long a packet that is to be overtaken is held back.
-const BEHIND: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(30));
+const REORDER_DELAY: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(30));
 /// How much of a slow link's time may stand in its queue; what comes then is dropped.
 const QUEUE_MAX: Duration = Duration::from_millis(400);
 /// An IPv4 header without options, and with UDP's.
@@ -34,7 +34,7 @@ pub struct Link {
     /// By how much at most that differs to either side.
     pub jitter: Duration,
     /// The longest IP packet that passes; longer ones vanish, and the sender is not told.
-    pub hole: Option<usize>,
+    pub mtu: Option<usize>,
     /// Bytes a second.
     pub rate: Option<u32>,
 }
@@ -62,22 +62,22 @@ pub(super) struct Links {
     pub(super) cuts: BTreeSet<Cut>,
     pub(super) tally: Tally,
     /// When a slow link has sent what it has.
-    free: BTreeMap<Cut, Instant>,
-    chance: Chance,
+    idle_at: BTreeMap<Cut, Instant>,
+    rng: Rng,
 }
 
 impl Links {
-    pub(super) fn new(chance: Chance) -> Self {
-        let (links, cuts, tally, free) = Default::default();
-        Self { links, cuts, tally, free, chance }
+    pub(super) fn new(rng: Rng) -> Self {
+        let (links, cuts, tally, idle_at) = Default::default();
+        Self { links, cuts, tally, idle_at, rng }
     }
 
-    fn hits(&mut self, share: u32) -> bool {
-        share > 0 && self.chance.below(1000) < share as usize
+    fn roll(&mut self, per_mille: u32) -> bool {
+        per_mille > 0 && self.rng.below(1000) < per_mille as usize
     }
 
     /// Decides on one packet: when which copies of it arrive.
-    pub(super) fn pass(
+    pub(super) fn transmit(
         &mut self,
         now: Instant,
         pair: Cut,
@@ -88,35 +88,35 @@ impl Links {
             return Vec::new();
         }
         let link = self.links.get(&pair).copied().unwrap_or_default();
-        if link.hole.is_some_and(|most| packet.len() > most) {
+        if link.mtu.is_some_and(|mtu| packet.len() > mtu) {
             self.tally.too_long += 1;
             return Vec::new();
         }
-        if self.hits(link.loss) {
+        if self.roll(link.loss) {
             self.tally.lost += 1;
             return Vec::new();
         }
-        let Some(mut due) = self.sent(now, pair, link.rate, packet.len()) else {
+        let Some(mut due) = self.send_time(now, pair, link.rate, packet.len()) else {
             self.tally.overflowed += 1;
             return Vec::new();
         };
-        if self.hits(link.corrupt) && self.corrupt(&mut packet) {
+        if self.roll(link.corrupt) && self.corrupt(&mut packet) {
             self.tally.corrupted += 1;
         }
         if link.delay + link.jitter > Duration::ZERO {
-            let least = link.delay.saturating_sub(link.jitter);
-            due += self.chance.between(least, link.delay + link.jitter);
+            let min = link.delay.saturating_sub(link.jitter);
+            due += self.rng.between(min, link.delay + link.jitter);
             self.tally.delayed += 1;
         }
         let mut arrivals = Vec::new();
-        if self.hits(link.duplicate) {
+        if self.roll(link.duplicate) {
             // The copy comes on its own, and may be the later one.
-            let later = self.chance.between(Duration::ZERO, Duration::from_millis(20));
+            let later = self.rng.between(Duration::ZERO, Duration::from_millis(20));
             arrivals.push((due + later, packet.clone()));
             self.tally.duplicated += 1;
         }
-        if self.hits(link.reorder) {
-            due += self.chance.between(BEHIND.0, BEHIND.1);
+        if self.roll(link.reorder) {
+            due += self.rng.between(REORDER_DELAY.0, REORDER_DELAY.1);
             self.tally.reordered += 1;
         }
         self.tally.passed += 1;
@@ -125,7 +125,7 @@ impl Links {
     }
 
     /// Tells when a slow link has sent the packet, unless its queue is full.
-    fn sent(
+    fn send_time(
         &mut self,
         now: Instant,
         pair: Cut,
@@ -133,31 +133,31 @@ impl Links {
         length: usize,
     ) -> Option<Instant> {
         let Some(rate) = rate else { return Some(now) };
-        let free = self.free.get(&pair).copied().unwrap_or(now).max(now);
-        if free > now {
+        let idle_at = self.idle_at.get(&pair).copied().unwrap_or(now).max(now);
+        if idle_at > now {
             self.tally.queued += 1;
         }
-        if free - now > QUEUE_MAX {
+        if idle_at - now > QUEUE_MAX {
             return None;
         }
         let nanos = length as u64 * 1_000_000_000 / u64::from(rate.max(1));
-        let free = free + Duration::from_nanos(nanos);
-        self.free.insert(pair, free);
-        Some(free)
+        let idle_at = idle_at + Duration::from_nanos(nanos);
+        self.idle_at.insert(pair, idle_at);
+        Some(idle_at)
     }
 
     /// Flips up to three bits behind the headers, and takes UDP's checksum away so that they arrive.
     fn corrupt(&mut self, packet: &mut [u8]) -> bool {
-        let is_plain = packet.first() == Some(&0x45);
+        let is_plain_ipv4 = packet.first() == Some(&0x45);
         // A fragment but the first has no UDP header.
         let is_first = packet.get(6..8).is_some_and(|field| field[0] & 0x1f == 0 && field[1] == 0);
         let is_udp = packet.get(9) == Some(&17);
-        if !(is_plain && is_first && is_udp) || packet.len() <= HEADERS.1 {
+        if !(is_plain_ipv4 && is_first && is_udp) || packet.len() <= HEADERS.1 {
             return false;
         }
-        for _ in 0..=self.chance.below(3) {
-            let at = HEADERS.1 + self.chance.below(packet.len() - HEADERS.1);
-            let bit = 1 << self.chance.below(8);
+        for _ in 0..=self.rng.below(3) {
+            let at = HEADERS.1 + self.rng.below(packet.len() - HEADERS.1);
+            let bit = 1 << self.rng.below(8);
             if let Some(byte) = packet.get_mut(at) {
                 *byte ^= bit;
             }
@@ -182,30 +182,30 @@ mod tests {
     }
 
     fn links(link: Link) -> Links {
-        let mut links = Links::new(Chance::new(Some(5)));
+        let mut links = Links::new(Rng::new(Some(5)));
         links.links.insert((1, 2), link);
         links
     }
 
     /// Passes a thousand packets and gives all arrivals.
-    fn thousand(links: &mut Links, now: Instant) -> Vec<(Instant, Vec<u8>)> {
-        (0..1000).flat_map(|_| links.pass(now, (1, 2), udp(100))).collect()
+    fn send_many(links: &mut Links, now: Instant) -> Vec<(Instant, Vec<u8>)> {
+        (0..1000).flat_map(|_| links.transmit(now, (1, 2), udp(100))).collect()
     }
 
     #[test]
     fn a_good_link_changes_nothing() {
         let now = Instant::now();
         let mut links = links(Link::default());
-        assert_eq!(links.pass(now, (1, 2), udp(1500)), [(now, udp(1500))]);
-        assert_eq!(links.pass(now, (2, 1), vec![1]), [(now, vec![1])]);
+        assert_eq!(links.transmit(now, (1, 2), udp(1500)), [(now, udp(1500))]);
+        assert_eq!(links.transmit(now, (2, 1), vec![1]), [(now, vec![1])]);
         assert_eq!(links.tally, Tally { passed: 2, ..Tally::default() });
     }
 
     #[test]
-    fn each_fault_comes_as_often_as_told_and_in_its_direction_only() {
+    fn faults_follow_their_rate_and_direction() {
         let now = Instant::now();
         let mut bad = links(Link { loss: 250, duplicate: 200, corrupt: 100, ..Link::default() });
-        let arrived = thousand(&mut bad, now);
+        let arrived = send_many(&mut bad, now);
         let tally = bad.tally;
         assert!((200..300).contains(&tally.lost), "{tally:?}");
         assert!((100..200).contains(&tally.duplicated), "{tally:?}");
@@ -213,38 +213,38 @@ mod tests {
         assert_eq!(arrived.len() as u64, 1000 - tally.lost + tally.duplicated);
         let changed = arrived.iter().filter(|(_, packet)| *packet != udp(100));
         assert!(changed.count() as u64 >= tally.corrupted);
-        assert_eq!(bad.pass(now, (2, 1), udp(99)).len(), 1, "the other way is good");
+        assert_eq!(bad.transmit(now, (2, 1), udp(99)).len(), 1, "the other way is good");
     }
 
     #[test]
-    fn the_same_seed_decides_the_same() {
+    fn the_same_seed_gives_the_same_faults() {
         let link = Link { loss: 300, jitter: Duration::from_millis(30), ..Link::default() };
         let now = Instant::now();
-        assert_eq!(thousand(&mut links(link), now), thousand(&mut links(link), now));
+        assert_eq!(send_many(&mut links(link), now), send_many(&mut links(link), now));
     }
 
     #[test]
     fn a_corrupt_packet_keeps_its_headers_and_loses_its_checksum() {
         let mut bad = links(Link { corrupt: 1000, ..Link::default() });
-        let (_, packet) = bad.pass(Instant::now(), (1, 2), udp(60)).remove(0);
+        let (_, packet) = bad.transmit(Instant::now(), (1, 2), udp(60)).remove(0);
         assert_eq!(packet[..26], udp(60)[..26]);
         assert_eq!(packet[26..28], [0, 0]);
         assert_ne!(packet[28..], udp(60)[28..]);
         let mut fragment = udp(60);
         fragment[7] = 3;
-        assert_eq!(bad.pass(Instant::now(), (1, 2), fragment.clone()).remove(0).1, fragment);
+        assert_eq!(bad.transmit(Instant::now(), (1, 2), fragment.clone()).remove(0).1, fragment);
     }
 
     #[test]
-    fn what_is_too_long_or_cut_or_too_much_vanishes() {
+    fn oversized_cut_and_excess_packets_are_dropped() {
         let now = Instant::now();
-        let mut bad = links(Link { hole: Some(600), rate: Some(10_000), ..Link::default() });
-        assert!(bad.pass(now, (1, 2), udp(601)).is_empty());
-        let arrivals = thousand(&mut bad, now);
+        let mut bad = links(Link { mtu: Some(600), rate: Some(10_000), ..Link::default() });
+        assert!(bad.transmit(now, (1, 2), udp(601)).is_empty());
+        let arrivals = send_many(&mut bad, now);
         assert_eq!(arrivals.len(), 41, "100 bytes take 10 ms, and 400 ms stand in the queue");
         assert_eq!(arrivals.last().map(|(due, _)| *due - now), Some(Duration::from_millis(410)));
         bad.cuts.insert((1, 2));
-        assert!(bad.pass(now, (1, 2), udp(99)).is_empty());
+        assert!(bad.transmit(now, (1, 2), udp(99)).is_empty());
         let Tally { cut, too_long, overflowed, .. } = bad.tally;
         assert_eq!((cut, too_long, overflowed), (1, 1, 959));
     }
@@ -254,10 +254,10 @@ mod tests {
         let now = Instant::now();
         let ms = Duration::from_millis;
         let mut slow = links(Link { delay: ms(50), jitter: ms(30), ..Link::default() });
-        let arrivals = thousand(&mut slow, now);
+        let arrivals = send_many(&mut slow, now);
         assert!(arrivals.iter().all(|(due, _)| (ms(20)..=ms(80)).contains(&(*due - now))));
         let mut mixed = links(Link { reorder: 250, ..Link::default() });
-        let late = thousand(&mut mixed, now).iter().filter(|(due, _)| *due > now).count() as u64;
+        let late = send_many(&mut mixed, now).iter().filter(|(due, _)| *due > now).count() as u64;
         assert!((200..300).contains(&late) && late == mixed.tally.reordered, "{late}");
     }
 }

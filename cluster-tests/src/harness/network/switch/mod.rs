@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep_until};
 use self::link::Links;
 pub use self::link::{Link, Tally};
 use super::{Cut, slot_of};
-use crate::harness::chance::Chance;
 use crate::harness::failure::{Failure, Outcome};
+use crate::harness::rng::Rng;
 
 /// The name of the device in each namespace.
 pub(super) const DEVICE: &str = "sw0";
@@ -33,7 +33,7 @@ const PACKET_MAX: usize = 2048;
 #[derive(Debug)]
 pub struct Switch {
     state: Arc<Mutex<State>>,
-    plugs: mpsc::Sender<(usize, File)>,
+    devices_tx: mpsc::Sender<(usize, File)>,
     stop: watch::Sender<bool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -43,7 +43,7 @@ struct State {
     links: Links,
     ports: BTreeMap<usize, Arc<Device>>,
     waiting: BTreeMap<(Instant, u64), (usize, Vec<u8>)>,
-    number: u64,
+    sequence: u64,
 }
 
 impl Switch {
@@ -51,25 +51,25 @@ impl Switch {
     ///
     /// # Errors
     /// When there is no thread for it.
-    pub(super) fn new(chance: Chance) -> Outcome<Self> {
+    pub(super) fn new(rng: Rng) -> Outcome<Self> {
         let (ports, waiting) = Default::default();
-        let state = State { links: Links::new(chance), ports, waiting, number: 0 };
+        let state = State { links: Links::new(rng), ports, waiting, sequence: 0 };
         let state = Arc::new(Mutex::new(state));
-        let (plugs, plugged) = mpsc::channel(16);
+        let (devices_tx, devices_rx) = mpsc::channel(16);
         let (stop, stopped) = watch::channel(false);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let shared = Arc::clone(&state);
         let thread = std::thread::Builder::new()
             .name("switch".into())
-            .spawn(move || runtime.block_on(serve(shared, plugged, stopped)))?;
-        Ok(Self { state, plugs, stop, thread: Some(thread) })
+            .spawn(move || runtime.block_on(serve(shared, devices_rx, stopped)))?;
+        Ok(Self { state, devices_tx, stop, thread: Some(thread) })
     }
 
     /// Makes the device of `slot` in `namespace`.
     pub(super) fn plug(&self, slot: usize, namespace: &Path) -> Outcome {
         let device = tap::tun(namespace, DEVICE)
             .map_err(|error| Failure::new(format!("a TUN device in n{slot}: {error}")))?;
-        self.plugs.try_send((slot, device)).map_err(|_| Failure::new("the switch has ended"))
+        self.devices_tx.try_send((slot, device)).map_err(|_| Failure::new("the switch has ended"))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -110,10 +110,10 @@ fn locked(state: &Mutex<State>) -> MutexGuard<'_, State> {
 /// Runs the switch until it is told to stop.
 async fn serve(
     state: Arc<Mutex<State>>,
-    mut plugged: mpsc::Receiver<(usize, File)>,
+    mut devices_rx: mpsc::Receiver<(usize, File)>,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let news = Arc::new(Notify::new());
+    let wakeup = Arc::new(Notify::new());
     loop {
         let next = locked(&state).waiting.first_key_value().map(|((due, _), _)| *due);
         let due = async {
@@ -124,15 +124,15 @@ async fn serve(
         };
         tokio::select! {
             _ = stopped.changed() => return,
-            Some((slot, device)) = plugged.recv() => {
+            Some((slot, device)) = devices_rx.recv() => {
                 // Refused only if the device is broken; then nothing comes through it, and the probes tell.
                 if let Ok(port) = Device::new(device) {
                     let port = Arc::new(port);
                     locked(&state).ports.insert(slot, Arc::clone(&port));
-                    tokio::spawn(carry(Arc::clone(&state), Arc::clone(&news), slot, port));
+                    tokio::spawn(read_port(Arc::clone(&state), Arc::clone(&wakeup), slot, port));
                 }
             }
-            () = news.notified() => {}
+            () = wakeup.notified() => {}
             () = due => {}
         }
         locked(&state).deliver(Instant::now());
@@ -140,26 +140,26 @@ async fn serve(
 }
 
 /// Takes the packets that leave by one port, until its namespace is gone.
-async fn carry(state: Arc<Mutex<State>>, news: Arc<Notify>, slot: usize, port: Arc<Device>) {
+async fn read_port(state: Arc<Mutex<State>>, wakeup: Arc<Notify>, slot: usize, port: Arc<Device>) {
     let mut buffer = [0; PACKET_MAX];
     while let Ok(length) = port.take(&mut buffer).await {
         let packet = buffer.get(..length).unwrap_or_default();
-        locked(&state).take(Instant::now(), slot, packet);
-        news.notify_one();
+        locked(&state).enqueue(Instant::now(), slot, packet);
+        wakeup.notify_one();
     }
 }
 
 impl State {
-    fn take(&mut self, now: Instant, from: usize, packet: &[u8]) {
+    fn enqueue(&mut self, now: Instant, from: usize, packet: &[u8]) {
         let target = packet.get(16..20).and_then(|bytes| <[u8; 4]>::try_from(bytes).ok());
         let Some(to) = target.and_then(|bytes| slot_of(bytes.into())) else { return };
-        for (due, packet) in self.links.pass(now, (from, to), packet.to_vec()) {
+        for (due, packet) in self.links.transmit(now, (from, to), packet.to_vec()) {
             if self.waiting.len() >= WAITING_MAX {
                 self.links.tally.overflowed += 1;
                 continue;
             }
-            self.number += 1;
-            self.waiting.insert((due, self.number), (to, packet));
+            self.sequence += 1;
+            self.waiting.insert((due, self.sequence), (to, packet));
         }
     }
 

@@ -5,55 +5,55 @@
 
 use std::collections::BTreeSet;
 
-use super::super::{Field, Installed};
+use super::super::{FaultEnv, FaultStatus};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::network::Cut;
 
 /// Makes these cuts and looks; `what` they are in words.
 pub(in super::super) async fn install(
-    field: &Field,
+    env: &FaultEnv,
     cuts: &BTreeSet<Cut>,
-    what: &str,
-) -> Installed {
-    let Some(network) = field.group.network() else {
-        return Installed::Skipped("the nodes have no network of their own".into());
+    detail: &str,
+) -> FaultStatus {
+    let Some(network) = env.group.network() else {
+        return FaultStatus::Skipped("the nodes have no network of their own".into());
     };
     if cuts.is_empty() {
-        return Installed::Skipped(format!("{what}: nothing is to be cut with so few nodes"));
+        return FaultStatus::Skipped(format!("{detail}: nothing is to be cut with so few nodes"));
     }
     if let Err(failure) = network.cut(cuts) {
-        return Installed::Indeterminate(format!("{what}: {failure}"));
+        return FaultStatus::Indeterminate(format!("{detail}: {failure}"));
     }
     match network.cuts() {
         Ok(listed) if listed == *cuts => {}
         Ok(listed) => {
-            return Installed::Indeterminate(format!("{what}: the bridge lists {listed:?}"));
+            return FaultStatus::Indeterminate(format!("{detail}: the bridge lists {listed:?}"));
         }
-        Err(failure) => return Installed::Indeterminate(format!("{what}: {failure}")),
+        Err(failure) => return FaultStatus::Indeterminate(format!("{detail}: {failure}")),
     }
-    let heard = network.probes().heard(cuts).await;
-    let through: Vec<&Cut> = heard.intersection(cuts).collect();
+    let passed = network.probes().reachable(cuts).await;
+    let leaked: Vec<&Cut> = passed.intersection(cuts).collect();
     let pairs = network.pairs();
-    let missing: Vec<&Cut> = pairs.difference(cuts).filter(|pair| !heard.contains(pair)).collect();
-    if through.is_empty() && missing.is_empty() {
-        return Installed::Installed(what.to_owned());
+    let missing: Vec<&Cut> = pairs.difference(cuts).filter(|pair| !passed.contains(pair)).collect();
+    if leaked.is_empty() && missing.is_empty() {
+        return FaultStatus::Installed(detail.to_owned());
     }
-    Installed::Indeterminate(format!(
-        "{what}: through cuts {through:?}, missing elsewhere {missing:?}"
+    FaultStatus::Indeterminate(format!(
+        "{detail}: through cuts {leaked:?}, missing elsewhere {missing:?}"
     ))
 }
 
 /// Takes all cuts away and sees that every node hears every other one.
-pub(in super::super) async fn heal(field: &Field) -> Outcome {
-    let Some(network) = field.group.network() else { return Ok(()) };
+pub(in super::super) async fn heal(env: &FaultEnv) -> Outcome {
+    let Some(network) = env.group.network() else { return Ok(()) };
     network.cut(&BTreeSet::new())?;
     let listed = network.cuts()?;
     if !listed.is_empty() {
         return Err(Failure::new(format!("after the heal the bridge still cuts {listed:?}")));
     }
-    let heard = network.probes().heard(&BTreeSet::new()).await;
+    let passed = network.probes().reachable(&BTreeSet::new()).await;
     let pairs = network.pairs();
-    let missing: Vec<&Cut> = pairs.difference(&heard).collect();
+    let missing: Vec<&Cut> = pairs.difference(&passed).collect();
     if missing.is_empty() {
         return Ok(());
     }

@@ -8,9 +8,9 @@ pub(super) mod shapes;
 
 use std::collections::BTreeSet;
 
-use super::{Family, Fault, Field, Harm, Installed, Mode};
+use super::{Family, Fault, FaultEnv, FaultStatus, Injector, Mode};
 use crate::harness::failure::Outcome;
-use crate::harness::network::{Cut, deaf, isolate, mute};
+use crate::harness::network::{Cut, block_inbound, block_outbound, isolate};
 
 const LEADER_ALONE: Mode = "leader alone";
 const LEADER_IN_MINORITY: Mode = "leader in minority";
@@ -60,37 +60,37 @@ impl Partition {
 }
 
 /// Draws the cuts of `mode`, and says in words what they are.
-fn cuts_of(mode: Mode, leader: usize, field: &mut Field) -> (BTreeSet<Cut>, String) {
-    let slots = field.slots.clone();
-    let others = field.draw(slots.len(), &[leader]);
+fn cuts_of(mode: Mode, leader: usize, env: &mut FaultEnv) -> (BTreeSet<Cut>, String) {
+    let slots = env.slots.clone();
+    let others = env.pick_slots(slots.len(), &[leader]);
     let (first, last) = ([&[leader], &others[..]].concat(), [&others[..], &[leader]].concat());
     let third = (slots.len().saturating_sub(1) / 3).max(1);
     let sides = |order: &[usize], count: usize| {
-        let (here, there) = order.split_at(count.min(order.len()));
-        (shapes::split(order, count), format!("{} | {}", names(here), names(there)))
+        let (left, right) = order.split_at(count.min(order.len()));
+        (shapes::split(order, count), format!("{} | {}", names(left), names(right)))
     };
     match mode {
-        LEADER_IN_MINORITY => sides(&first, field.minority().max(1)),
-        LEADER_IN_MAJORITY => sides(&last, field.minority().max(1)),
+        LEADER_IN_MINORITY => sides(&first, env.minority().max(1)),
+        LEADER_IN_MAJORITY => sides(&last, env.minority().max(1)),
         LEADER_IN_THIRD => sides(&first, third),
         LEADER_OUTSIDE_THIRD => sides(&last, third),
         RING => {
-            let order = field.draw(slots.len(), &[]);
+            let order = env.pick_slots(slots.len(), &[]);
             let form =
                 if order.len() <= 3 { "one link cut, the first hears all" } else { "circle" };
             (shapes::ring(&order), format!("{form}: {}", names(&order)))
         }
         LEADER_IS_BRIDGE | LEADER_ON_A_SIDE => {
             let order = if mode == LEADER_IS_BRIDGE { first } else { last };
-            let (over, sides) = order.split_at(1.min(order.len()));
-            let (here, there) = sides.split_at(sides.len() / 2);
-            let text = format!("{} | {} over {}", names(here), names(there), names(over));
+            let (bridge, sides) = order.split_at(1.min(order.len()));
+            let (left, right) = sides.split_at(sides.len() / 2);
+            let text = format!("{} | {} over {}", names(left), names(right), names(bridge));
             (shapes::bridge(&order), text)
         }
-        DEAF_LEADER => (deaf(leader, &slots), format!("n{leader} hears nobody")),
-        MUTE_LEADER => (mute(leader, &slots), format!("nobody hears n{leader}")),
+        DEAF_LEADER => (block_inbound(leader, &slots), format!("n{leader} hears nobody")),
+        MUTE_LEADER => (block_outbound(leader, &slots), format!("nobody hears n{leader}")),
         ONE_WAY => {
-            let cuts = shapes::one_way(&slots, &mut field.chance);
+            let cuts = shapes::one_way(&slots, &mut env.rng);
             let text: Vec<String> =
                 cuts.iter().map(|(from, to)| format!("n{from}\u{219b}n{to}")).collect();
             (cuts, text.join(" "))
@@ -105,33 +105,34 @@ pub(super) fn names(slots: &[usize]) -> String {
     names.join(" ")
 }
 
-impl Harm for Partition {
+impl Injector for Partition {
     fn required(&self, _nodes: usize) -> Vec<Mode> {
         self.modes().to_vec()
     }
 
-    async fn install(&mut self, field: &mut Field) -> Fault {
-        let mode = field.turn(self.family, self.modes());
-        let fault = |installed| Fault { family: self.family, mode, installed };
-        let leader = match field.leader().await {
+    async fn install(&mut self, env: &mut FaultEnv) -> Fault {
+        let mode = env.next_mode(self.family, self.modes());
+        let fault = |status| Fault { family: self.family, mode, status };
+        let leader = match env.leader().await {
             Ok(leader) => leader,
-            Err(failure) => return fault(Installed::Skipped(failure.to_string())),
+            Err(failure) => return fault(FaultStatus::Skipped(failure.to_string())),
         };
-        let (cuts, text) = cuts_of(mode, leader, field);
+        let (cuts, text) = cuts_of(mode, leader, env);
         let text = format!("{text}, n{leader} leads");
-        let installed = cuts::install(field, &cuts, &text).await;
-        let depends = ![RING, ONE_WAY].contains(&mode);
-        if depends && matches!(installed, Installed::Installed(_)) {
+        let status = cuts::install(env, &cuts, &text).await;
+        let depends_on_leader = ![RING, ONE_WAY].contains(&mode);
+        if depends_on_leader && matches!(status, FaultStatus::Installed(_)) {
             // Its word counts until another one leads in a later term, which takes longer than looking.
-            let led = field.group.look().await;
-            let is_same = led.glimpses.iter().any(|one| one.slot == leader && one.role == "leader");
-            let lost = || Installed::Indeterminate(format!("{text}: n{leader} leads no longer"));
-            return fault(if is_same { installed } else { lost() });
+            let view = env.group.view().await;
+            let is_same =
+                view.statuses.iter().any(|node| node.slot == leader && node.role == "leader");
+            let lost = || FaultStatus::Indeterminate(format!("{text}: n{leader} leads no longer"));
+            return fault(if is_same { status } else { lost() });
         }
-        fault(installed)
+        fault(status)
     }
 
-    async fn heal(&mut self, field: &mut Field) -> Outcome {
-        cuts::heal(field).await
+    async fn heal(&mut self, env: &mut FaultEnv) -> Outcome {
+        cuts::heal(env).await
     }
 }

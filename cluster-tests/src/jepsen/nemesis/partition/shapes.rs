@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::harness::chance::Chance;
 use crate::harness::network::{Cut, halves};
+use crate::harness::rng::Rng;
 
 /// Puts the first `count` on one side and all others on the other.
 pub(in super::super) fn split(order: &[usize], count: usize) -> BTreeSet<Cut> {
-    let (here, there) = order.split_at(count.min(order.len()));
-    halves(here, there)
+    let (left, right) = order.split_at(count.min(order.len()));
+    halves(left, right)
 }
 
 /// Lets each hear itself and its nearest neighbours in a circle, as many as make a majority. With five each side has three,
@@ -24,11 +24,11 @@ pub(in super::super) fn ring(order: &[usize]) -> BTreeSet<Cut> {
     // So many on either side make a majority together with the node itself.
     let reach = (count / 2).div_ceil(2);
     let mut cuts = BTreeSet::new();
-    for (here, one) in order.iter().enumerate() {
-        for (there, other) in order.iter().enumerate() {
-            let apart = here.abs_diff(there);
-            if apart.min(count - apart) > reach {
-                cuts.insert((*one, *other));
+    for (i, from) in order.iter().enumerate() {
+        for (j, to) in order.iter().enumerate() {
+            let distance = i.abs_diff(j);
+            if distance.min(count - distance) > reach {
+                cuts.insert((*from, *to));
             }
         }
     }
@@ -42,12 +42,12 @@ pub(in super::super) fn bridge(order: &[usize]) -> BTreeSet<Cut> {
 }
 
 /// Cuts some links, each in one direction, at least one of them.
-pub(in super::super) fn one_way(slots: &[usize], chance: &mut Chance) -> BTreeSet<Cut> {
+pub(in super::super) fn one_way(slots: &[usize], rng: &mut Rng) -> BTreeSet<Cut> {
     let mut cuts = BTreeSet::new();
     while cuts.is_empty() && slots.len() > 1 {
         for (at, one) in slots.iter().enumerate() {
             for other in slots.iter().skip(at + 1) {
-                match chance.below(5) {
+                match rng.below(5) {
                     0 => cuts.insert((*one, *other)),
                     1 => cuts.insert((*other, *one)),
                     _ => false,
@@ -65,21 +65,21 @@ mod tests {
     use super::*;
 
     /// Whom each hears, itself too.
-    fn hears(order: &[usize], cuts: &BTreeSet<Cut>) -> BTreeMap<usize, BTreeSet<usize>> {
-        let heard = |one: usize| {
-            let passes = |other: &usize| *other == one || !cuts.contains(&(*other, one));
-            (one, order.iter().copied().filter(passes).collect())
+    fn reachability(order: &[usize], cuts: &BTreeSet<Cut>) -> BTreeMap<usize, BTreeSet<usize>> {
+        let senders = |node: usize| {
+            let passes = |other: &usize| *other == node || !cuts.contains(&(*other, node));
+            (node, order.iter().copied().filter(passes).collect())
         };
-        order.iter().copied().map(heard).collect()
+        order.iter().copied().map(senders).collect()
     }
 
     #[test]
-    fn in_the_ring_each_hears_a_majority_and_no_two_the_same() {
+    fn ring_gives_each_node_a_distinct_majority() {
         for count in 4..=9 {
             let order: Vec<usize> = (0..count).map(|at| at * 7 % count + 1).collect();
             let order = if count == 7 { (1..=7).collect() } else { order };
             let cuts = ring(&order);
-            let views = hears(&order, &cuts);
+            let views = reachability(&order, &cuts);
             assert!(views.values().all(|view| view.len() > count / 2), "{count}: {views:?}");
             if count >= 5 {
                 let distinct: BTreeSet<_> = views.values().collect();
@@ -87,15 +87,15 @@ mod tests {
             }
             assert!(cuts.iter().all(|(from, to)| cuts.contains(&(*to, *from))), "both ways");
         }
-        let five = hears(&[1, 2, 3, 4, 5], &ring(&[1, 2, 3, 4, 5]));
+        let five = reachability(&[1, 2, 3, 4, 5], &ring(&[1, 2, 3, 4, 5]));
         assert!(five.values().all(|view| view.len() == 3), "just a majority: {five:?}");
         assert_eq!(ring(&[2, 1, 3]), BTreeSet::from([(1, 3), (3, 1)]), "one link");
     }
 
     #[test]
-    fn over_the_bridge_only_one_hears_both_sides() {
+    fn only_the_bridge_node_reaches_both_sides() {
         let order = [3, 1, 2, 4, 5];
-        let views = hears(&order, &bridge(&order));
+        let views = reachability(&order, &bridge(&order));
         assert_eq!(views[&3].len(), 5);
         assert_eq!(views[&1], BTreeSet::from([1, 2, 3]));
         assert_eq!(views[&5], BTreeSet::from([3, 4, 5]));
@@ -104,15 +104,15 @@ mod tests {
 
     #[test]
     fn a_split_has_two_sides() {
-        let views = hears(&[1, 2, 3, 4, 5], &split(&[4, 2, 1, 3, 5], 2));
+        let views = reachability(&[1, 2, 3, 4, 5], &split(&[4, 2, 1, 3, 5], 2));
         assert_eq!(views[&4], BTreeSet::from([2, 4]));
         assert_eq!(views[&5], BTreeSet::from([1, 3, 5]));
     }
 
     #[test]
-    fn one_way_cuts_leave_the_other_way() {
+    fn one_way_cuts_keep_the_reverse_direction() {
         for seed in 0..50 {
-            let cuts = one_way(&[1, 2, 3], &mut Chance::new(Some(seed)));
+            let cuts = one_way(&[1, 2, 3], &mut Rng::new(Some(seed)));
             assert!(!cuts.is_empty());
             assert!(cuts.iter().all(|(from, to)| !cuts.contains(&(*to, *from))), "{cuts:?}");
         }

@@ -72,8 +72,8 @@ async fn page_and_its_data_are_served_to_this_machine() {
     assert_eq!(cluster["status"]["keys"]["string"], 1);
     let rooms = json(&server, "/page/rooms/0/CHESS").await;
     assert_eq!((&rooms["total"], &rooms["rooms"][0]["process"]), (&1.into(), &"one".into()));
-    let found = json(&server, "/page/key/a%2Fb%3F").await;
-    let key = &found["keys"][0];
+    let lookup = json(&server, "/page/key/a%2Fb%3F").await;
+    let key = &lookup["keys"][0];
     assert_eq!((&key["kind"], &key["owners"]["one"]), (&"string".into(), &1.into()));
     assert!(key["expires_ms"].as_i64().unwrap() > 0);
     assert_eq!(json(&server, "/page/key/r1").await["room"], "one");

@@ -21,10 +21,14 @@ fn at(index: u64) -> Option<LogId> {
 
 /// Node 1 looks at others; all of `1..=voters` vote.
 fn view(voters: u64, others: &[(u64, Evidence, SurveyAnswer)]) -> View {
-    let other = |(id, evidence, told): &(u64, Evidence, SurveyAnswer)| {
+    let other = |(id, evidence, answer): &(u64, Evidence, SurveyAnswer)| {
         let is_in_memory = *evidence == Evidence::Alive;
-        let other =
-            Other { evidence: *evidence, told: *told, is_in_memory, may_continue: is_in_memory };
+        let other = PeerStatus {
+            evidence: *evidence,
+            answer: *answer,
+            is_in_memory,
+            may_continue: is_in_memory,
+        };
         (node(*id), other)
     };
     View {
@@ -33,7 +37,7 @@ fn view(voters: u64, others: &[(u64, Evidence, SurveyAnswer)]) -> View {
         others: others.iter().map(other).collect(),
         is_led: false,
         is_current: true,
-        apart: Some(Duration::from_millis(300)),
+        isolated_for: Some(Duration::from_millis(300)),
         last: at(10),
         is_durable: false,
         silence: Duration::ZERO,
@@ -41,134 +45,139 @@ fn view(voters: u64, others: &[(u64, Evidence, SurveyAnswer)]) -> View {
         claim: None,
         may_vote: true,
         is_fleet: false,
-        lost_for: CATCH_UP_MAX,
-        is_promised_away: false,
+        lost_for: CATCH_UP_TIMEOUT,
+        has_promised: false,
     }
 }
 
 #[track_caller]
-fn halts(view: &View, word: &str) {
+fn assert_halts(view: &View, word: &str) {
     let Action::Halt(reason) = decide(view) else { panic!("{:?}", decide(view)) };
     assert!(reason.contains(word), "{reason}");
 }
 
 #[test]
-fn who_replays_the_past_does_not_judge_by_its_voters() {
-    let mut joiner = view(1, &[(2, DEAD, SurveyAnswer::Nothing)]);
+fn a_node_that_is_catching_up_does_not_reform() {
+    let mut joiner = view(1, &[(2, DEAD, SurveyAnswer::Unasked)]);
     joiner.configurations = vec![[node(2)].into()];
     joiner.is_current = false;
-    halts(&joiner, "caught up");
+    assert_halts(&joiner, "caught up");
     joiner.is_current = true;
     assert_eq!(decide(&joiner), Action::Reform);
 }
 
 #[test]
-fn who_is_alone_or_led_rests() {
-    assert_eq!(decide(&view(1, &[])), Action::Rest);
-    assert_eq!(decide(&view(0, &[])), Action::Rest);
+fn a_sole_voter_or_a_node_with_a_leader_does_nothing() {
+    assert_eq!(decide(&view(1, &[])), Action::Idle);
+    assert_eq!(decide(&view(0, &[])), Action::Idle);
     let mut led =
-        view(3, &[(2, Evidence::Unknown, SurveyAnswer::Nothing), (3, DEAD, SurveyAnswer::Nothing)]);
+        view(3, &[(2, Evidence::Unknown, SurveyAnswer::Unasked), (3, DEAD, SurveyAnswer::Unasked)]);
     led.is_led = true;
-    assert_eq!(decide(&led), Action::Rest);
+    assert_eq!(decide(&led), Action::Idle);
     led.is_led = false;
-    halts(&led, "no leader");
+    assert_halts(&led, "no leader");
 }
 
 #[test]
-fn of_two_on_a_host_the_survivor_goes_on() {
-    assert_eq!(decide(&view(2, &[(2, DEAD, SurveyAnswer::Nothing)])), Action::Reform);
+fn the_survivor_of_two_local_voters_continues() {
+    assert_eq!(decide(&view(2, &[(2, DEAD, SurveyAnswer::Unasked)])), Action::Reform);
     // Without this one the other could not go on, however long it was apart.
-    let mut long = view(2, &[(2, DEAD, SurveyAnswer::Nothing)]);
-    long.apart = Some(Duration::from_secs(3600));
+    let mut long = view(2, &[(2, DEAD, SurveyAnswer::Unasked)]);
+    long.isolated_for = Some(Duration::from_secs(3600));
     assert_eq!(decide(&long), Action::Reform);
     // Even before any node has noticed the silence.
-    let mut soon = view(2, &[(2, DEAD, SurveyAnswer::Nothing)]);
+    let mut soon = view(2, &[(2, DEAD, SurveyAnswer::Unasked)]);
     soon.is_led = true;
     assert_eq!(decide(&soon), Action::Reform);
 }
 
 #[test]
 fn a_stopped_or_foreign_or_durable_peer_halts_the_survivor() {
-    halts(&view(2, &[(2, Evidence::Alive, SurveyAnswer::Nothing)]), "no leader");
-    halts(&view(2, &[(2, Evidence::Unknown, SurveyAnswer::Nothing)]), "no leader");
-    halts(&view(2, &[(2, Evidence::Dead { is_durable: true }, SurveyAnswer::Nothing)]), "on disk");
-    halts(
+    assert_halts(&view(2, &[(2, Evidence::Alive, SurveyAnswer::Unasked)]), "no leader");
+    assert_halts(&view(2, &[(2, Evidence::Unknown, SurveyAnswer::Unasked)]), "no leader");
+    assert_halts(
+        &view(2, &[(2, Evidence::Dead { is_durable: true }, SurveyAnswer::Unasked)]),
+        "on disk",
+    );
+    assert_halts(
         &view(
             3,
-            &[(2, DEAD, SurveyAnswer::Nothing), (3, Evidence::Unknown, SurveyAnswer::Nothing)],
+            &[(2, DEAD, SurveyAnswer::Unasked), (3, Evidence::Unknown, SurveyAnswer::Unasked)],
         ),
         "no leader",
     );
     let others = [
-        (2, DEAD, SurveyAnswer::Nothing),
-        (3, DEAD, SurveyAnswer::Nothing),
-        (4, DEAD, SurveyAnswer::Nothing),
+        (2, DEAD, SurveyAnswer::Unasked),
+        (3, DEAD, SurveyAnswer::Unasked),
+        (4, DEAD, SurveyAnswer::Unasked),
         (5, Evidence::Unknown, SurveyAnswer::Free { last: None }),
     ];
-    halts(&view(5, &others), "nothing proves");
-    let mut never = view(2, &[(2, DEAD, SurveyAnswer::Nothing)]);
-    never.apart = None;
-    halts(&never, "since its start");
+    assert_halts(&view(5, &others), "nothing proves");
+    let mut never = view(2, &[(2, DEAD, SurveyAnswer::Unasked)]);
+    never.isolated_for = None;
+    assert_halts(&never, "since its start");
 }
 
 #[test]
-fn of_two_survivors_of_five_the_one_with_more_goes_on() {
-    let others = |told| {
-        let dead = [2, 3, 4].map(|id| (id, DEAD, SurveyAnswer::Nothing));
-        [dead[0], dead[1], dead[2], (5, Evidence::Alive, told)]
+fn the_survivor_with_the_longer_log_continues() {
+    let others = |answer| {
+        let dead = [2, 3, 4].map(|id| (id, DEAD, SurveyAnswer::Unasked));
+        [dead[0], dead[1], dead[2], (5, Evidence::Alive, answer)]
     };
-    let decided = |told| decide(&view(5, &others(told)));
-    assert_eq!(decided(SurveyAnswer::Nothing), Action::Ask(vec![node(5)]));
-    assert_eq!(decided(SurveyAnswer::Free { last: at(11) }), Action::Await(node(5)));
-    assert_eq!(decided(SurveyAnswer::Free { last: at(10) }), Action::Collect(vec![node(5)]));
-    assert_eq!(decided(SurveyAnswer::Free { last: None }), Action::Collect(vec![node(5)]));
-    assert_eq!(decided(SurveyAnswer::Promised { last: at(9) }), Action::Reform);
-    assert_eq!(decided(SurveyAnswer::Led), Action::Rest);
-    halts(&view(5, &others(SurveyAnswer::Silent)), "does not answer");
+    let action = |answer| decide(&view(5, &others(answer)));
+    assert_eq!(action(SurveyAnswer::Unasked), Action::Ask(vec![node(5)]));
+    assert_eq!(action(SurveyAnswer::Free { last: at(11) }), Action::Await(node(5)));
+    assert_eq!(action(SurveyAnswer::Free { last: at(10) }), Action::Collect(vec![node(5)]));
+    assert_eq!(action(SurveyAnswer::Free { last: None }), Action::Collect(vec![node(5)]));
+    assert_eq!(action(SurveyAnswer::Promised { last: at(9) }), Action::Reform);
+    assert_eq!(action(SurveyAnswer::HasLeader), Action::Idle);
+    assert_halts(&view(5, &others(SurveyAnswer::Silent)), "does not answer");
     // Both see the same: exactly one of two with equal logs goes on.
     let mut theirs = view(5, &[(1, Evidence::Alive, SurveyAnswer::Free { last: at(10) })]);
     theirs.node = node(5);
-    theirs.others.extend(view(5, &others(SurveyAnswer::Nothing)).others);
+    theirs.others.extend(view(5, &others(SurveyAnswer::Unasked)).others);
     theirs.others.remove(&node(5));
     assert_eq!(decide(&theirs), Action::Await(node(1)));
 }
 
 #[test]
-fn one_that_was_apart_while_the_votes_may_have_moved_halts() {
-    let mut apart = view(3, &[(2, DEAD, SurveyAnswer::Nothing), (3, DEAD, SurveyAnswer::Nothing)]);
-    assert_eq!(decide(&apart), Action::Reform);
-    apart.apart = Some(APART_MAX + Duration::from_millis(1));
-    halts(&apart, "apart");
+fn a_survivor_that_was_isolated_for_too_long_halts() {
+    let mut isolated =
+        view(3, &[(2, DEAD, SurveyAnswer::Unasked), (3, DEAD, SurveyAnswer::Unasked)]);
+    assert_eq!(decide(&isolated), Action::Reform);
+    isolated.isolated_for = Some(ISOLATION_MAX + Duration::from_millis(1));
+    assert_halts(&isolated, "apart");
 }
 
 #[test]
-fn everybody_with_a_session_is_asked_and_a_change_of_voters_needs_both_sets() {
-    let observer =
-        |told| decide(&view(2, &[(2, DEAD, SurveyAnswer::Nothing), (7, Evidence::Unknown, told)]));
-    assert_eq!(observer(SurveyAnswer::Nothing), Action::Ask(vec![node(7)]));
+fn observers_are_surveyed_and_a_joint_quorum_needs_both_sets() {
+    let observer = |answer| {
+        decide(&view(2, &[(2, DEAD, SurveyAnswer::Unasked), (7, Evidence::Unknown, answer)]))
+    };
+    assert_eq!(observer(SurveyAnswer::Unasked), Action::Ask(vec![node(7)]));
     assert!(matches!(observer(SurveyAnswer::Silent), Action::Halt(_)));
     // It has more, but runs elsewhere, where it could prove nothing.
     assert_eq!(observer(SurveyAnswer::Free { last: at(99) }), Action::Collect(vec![node(7)]));
     assert_eq!(observer(SurveyAnswer::Promised { last: at(99) }), Action::Reform);
-    let others = [(2, DEAD, SurveyAnswer::Nothing), (3, Evidence::Alive, SurveyAnswer::Nothing)];
+    let others = [(2, DEAD, SurveyAnswer::Unasked), (3, Evidence::Alive, SurveyAnswer::Unasked)];
     let mut joint = view(1, &others);
     joint.configurations.push([1, 2, 3].map(node).into());
-    halts(&joint, "no leader");
+    assert_halts(&joint, "no leader");
     joint.configurations.push([2].map(node).into());
     assert_eq!(decide(&joint), Action::Ask(vec![node(3)]));
 }
 
 #[test]
-fn of_two_on_a_host_one_goes_on_without_a_silent_one_in_time() {
-    let mut silent = view(2, &[(2, Evidence::Alive, SurveyAnswer::Nothing)]);
+fn one_of_two_local_voters_takes_over_after_the_timeout() {
+    let mut silent = view(2, &[(2, Evidence::Alive, SurveyAnswer::Unasked)]);
     silent.silence = Duration::from_millis(1_999);
-    halts(&silent, "no leader");
+    assert_halts(&silent, "no leader");
     silent.silence = Duration::from_secs(2);
     assert_eq!(decide(&silent), Action::TakeOver(node(2)));
     let refuse = |change: &dyn Fn(&mut View)| {
         let mut view = silent.clone();
         change(&mut view);
-        halts(&view, "no leader");
+        assert_halts(&view, "no leader");
     };
     refuse(&|view| view.is_durable = true);
     refuse(&|view| view.is_current = false);
@@ -190,20 +199,20 @@ fn of_two_on_a_host_one_goes_on_without_a_silent_one_in_time() {
         assert_eq!(decide(&changing), Action::TakeOver(node(2)), "{sets:?}");
     }
     silent.is_led = true;
-    assert_eq!(decide(&silent), Action::Rest);
+    assert_eq!(decide(&silent), Action::Idle);
 }
 
 #[test]
-fn who_was_left_follows_and_goes_on_itself_only_if_nothing_else_is_left() {
+fn a_node_respects_a_claim_unless_it_is_void() {
     let next = crate::ids::FormationId::first(7).next(8);
     let claim = Claim { next, by: node(2), other: node(1), is_shared: false };
-    let mut left = view(2, &[(2, Evidence::Alive, SurveyAnswer::Nothing)]);
+    let mut left = view(2, &[(2, Evidence::Alive, SurveyAnswer::Unasked)]);
     (left.claim, left.silence) = (Some(claim), Duration::from_secs(60));
     assert_eq!(decide(&left), Action::Follow(claim));
     left.others.get_mut(&node(2)).unwrap().evidence = DEAD;
     assert_eq!(decide(&left), Action::Reform);
     left.claim = Some(Claim { is_shared: true, ..claim });
-    halts(&left, "has died since");
+    assert_halts(&left, "has died since");
     // One that has left its incarnation in order, or cannot be judged, may go on through others.
     left.others.get_mut(&node(2)).unwrap().evidence = Evidence::Unknown;
     assert_eq!(decide(&left), Action::Follow(Claim { is_shared: true, ..claim }));
@@ -211,15 +220,18 @@ fn who_was_left_follows_and_goes_on_itself_only_if_nothing_else_is_left() {
 
 #[test]
 fn a_survivor_that_has_promised_another_node_of_a_fleet_halts() {
-    let lost = view(3, &[(2, DEAD, SurveyAnswer::Nothing), (3, DEAD, SurveyAnswer::Nothing)]);
-    halts(&View { is_promised_away: true, is_fleet: true, ..lost }, "may have gone on");
+    let lost = view(3, &[(2, DEAD, SurveyAnswer::Unasked), (3, DEAD, SurveyAnswer::Unasked)]);
+    assert_halts(&View { has_promised: true, is_fleet: true, ..lost }, "may have gone on");
 }
 
 #[test]
 fn the_survivor_first_catches_up_with_a_node_that_must_not_vote() {
     let ahead = (3, Evidence::Unknown, SurveyAnswer::Free { last: at(11) });
-    let mut behind = view(2, &[(2, DEAD, SurveyAnswer::Nothing), ahead]);
+    let mut behind = view(2, &[(2, DEAD, SurveyAnswer::Unasked), ahead]);
     behind.lost_for = Duration::ZERO;
-    halts(&behind, "catches up");
-    assert_eq!(decide(&View { lost_for: CATCH_UP_MAX, ..behind }), Action::Collect(vec![node(3)]));
+    assert_halts(&behind, "catches up");
+    assert_eq!(
+        decide(&View { lost_for: CATCH_UP_TIMEOUT, ..behind }),
+        Action::Collect(vec![node(3)])
+    );
 }

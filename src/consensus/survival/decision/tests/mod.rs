@@ -7,7 +7,7 @@ use crate::consensus::replica::record::Position;
 use crate::consensus::survival::resume::promise_record;
 use crate::ids::FormationId;
 
-fn seat(number: u8) -> (NodeId, Placement) {
+fn node_at(number: u8) -> (NodeId, Placement) {
     let address = SocketAddr::from(([10, 0, 0, number % 10], 7370));
     let placement = Placement { host: format!("m{}", number % 10), ..Placement::new("", address) };
     (NodeId::from_random(number.into()), placement)
@@ -19,10 +19,10 @@ fn fleet() -> History {
 
 /// Returns the journal of a dead node.
 fn stored(node: u8, (term, index): (u64, u64), voters: &[u8]) -> Record {
-    let holders: Vec<_> = voters.iter().copied().map(seat).collect();
+    let holders: Vec<_> = voters.iter().copied().map(node_at).collect();
     let voters = vec![holders.iter().map(|(node, _)| *node).collect()];
-    let position = Position { leader: Some((term, seat(1).0)), index, voters, holders };
-    let record = Record::new(seat(node).0, Kind::Stored { generation: 1 }, fleet(), position);
+    let position = Position { leader: Some((term, node_at(1).0)), index, voters, holders };
+    let record = Record::new(node_at(node).0, Kind::Stored { generation: 1 }, fleet(), position);
     Record { is_dead: true, ..record }
 }
 
@@ -35,7 +35,7 @@ fn peer(number: u8, records: &[Record]) -> Peer {
         keeps_journals: true,
         ..Report::default()
     };
-    Peer { node: seat(number).0, placement: seat(number).1, report }
+    Peer { node: node_at(number).0, placement: node_at(number).1, report }
 }
 
 fn restarted(machine: u8, index: u64, voters: &[u8]) -> Peer {
@@ -54,14 +54,14 @@ fn leader(number: u8, history: &History) -> Peer {
     let mut peer = survivor(number, 1_000, &[number]);
     peer.report.records[0].history = history.clone();
     (peer.report.formation, peer.report.history) = (Some(history.formation), Some(history.clone()));
-    peer.report.leader = Some(seat(number));
+    peer.report.leader = Some(node_at(number));
     peer
 }
 
 /// Returns the view of the first peer.
 fn view(peers: &[Peer]) -> View {
     View {
-        own: peers[0].clone(),
+        local: peers[0].clone(),
         others: peers[1..].to_vec(),
         living: peers.iter().map(|it| it.node).collect(),
         dead: BTreeSet::new(),
@@ -74,14 +74,14 @@ fn view(peers: &[Peer]) -> View {
 }
 
 #[track_caller]
-fn waits(view: &View, text: &str) {
+fn assert_waits(view: &View, text: &str) {
     let Verdict::Wait(wait) = decide(view) else { panic!("{:?}", decide(view)) };
     assert!(wait.to_string().contains(text), "{wait}");
 }
 
 /// Returns the index with which the node continues, and whether it begins a branch.
 #[track_caller]
-fn resumes(view: &View) -> (u64, bool) {
+fn resume_plan(view: &View) -> (u64, bool) {
     let Verdict::Resume(plan) = decide(view) else { panic!("{:?}", decide(view)) };
     (plan.copy.position.index, plan.is_branch)
 }
@@ -90,23 +90,23 @@ fn resumes(view: &View) -> (u64, bool) {
 fn only_the_machine_that_left_last_starts_alone() {
     let (first, second) = (restarted(1, 10, &[2, 3]), restarted(2, 20, &[3]));
     let last = restarted(3, 30, &[3]);
-    waits(&view(std::slice::from_ref(&first)), "m2 (10.0.0.2:7370), m3");
-    waits(&view(&[first.clone(), second]), "for m3 (10.0.0.3:7370), which may");
-    waits(&view(&[first, last.clone()]), "which has the newest state");
-    assert_eq!(resumes(&view(&[last])), (30, false));
+    assert_waits(&view(std::slice::from_ref(&first)), "m2 (10.0.0.2:7370), m3");
+    assert_waits(&view(&[first.clone(), second]), "for m3 (10.0.0.3:7370), which may");
+    assert_waits(&view(&[first, last.clone()]), "which has the newest state");
+    assert_eq!(resume_plan(&view(&[last])), (30, false));
     assert_eq!(decide(&view(&[peer(11, &[])])), Verdict::Bootstrap);
 }
 
 #[test]
 fn a_wait_ends_with_keep_state_unless_the_cluster_still_runs() {
     let stopped = View { is_expired: true, ..view(&[restarted(1, 10, &[1, 2, 3])]) };
-    assert_eq!(resumes(&stopped), (10, true));
+    assert_eq!(resume_plan(&stopped), (10, true));
     let mut running = View { is_expired: true, ..view(&[survivor(1, 10, &[1, 2, 3])]) };
-    waits(&running, "lost_majority=continue");
+    assert_waits(&running, "lost_majority=continue");
     running.is_forced = true;
-    assert_eq!(resumes(&running), (10, true));
-    running.own.report.is_pinned = true;
-    waits(&running, "quorate recover");
+    assert_eq!(resume_plan(&running), (10, true));
+    running.local.report.is_pinned = true;
+    assert_waits(&running, "quorate recover");
     running.others.push(survivor(2, 9, &[1, 2, 3]));
     assert_eq!(decide(&running), Verdict::Wait(Wait::Election));
 }
@@ -116,73 +116,73 @@ fn a_member_that_has_joined_a_halted_fleet_needs_no_proof_from_a_wiped_machine()
     let voters = [1, 2, 3];
     let (first, second) = (restarted(1, 9, &voters), restarted(2, 9, &voters));
     let mut view = view(&[survivor(4, 10, &voters), first, second, peer(13, &[])]);
-    waits(&view, "for m3");
-    view.own.report.is_current = false;
-    assert_eq!(resumes(&view), (10, false));
+    assert_waits(&view, "for m3");
+    view.local.report.is_current = false;
+    assert_eq!(resume_plan(&view), (10, false));
 }
 
 #[test]
 fn a_later_term_in_a_file_beats_a_longer_log_in_memory() {
     let (stale, newer) = (survivor(1, 99, &[1, 2]), peer(12, &[stored(2, (2, 20), &[2])]));
-    waits(&view(&[stale.clone(), newer.clone()]), "which has the newest state");
-    assert_eq!(resumes(&view(&[newer, stale])), (20, false));
+    assert_waits(&view(&[stale.clone(), newer.clone()]), "which has the newest state");
+    assert_eq!(resume_plan(&view(&[newer, stale])), (20, false));
 }
 
 #[test]
 fn traces_and_promises_lead_to_machines_that_no_copy_names() {
     let trace = Record { kind: Kind::Trace, ..stored(2, (1, 50), &[4]) };
-    let promise = promise_record(seat(2).0, seat(4), fleet().formation.next(1));
+    let promise = promise_record(node_at(2).0, node_at(4), fleet().formation.next(1));
     for record in [trace.clone(), Record { is_dead: true, ..promise }] {
-        waits(&view(&[restarted(1, 10, &[1, 2]), peer(12, &[record])]), "for m4");
+        assert_waits(&view(&[restarted(1, 10, &[1, 2]), peer(12, &[record])]), "for m4");
     }
     let observer = view(&[peer(12, &[trace])]);
-    waits(&observer, "for m4");
+    assert_waits(&observer, "for m4");
     assert_eq!(decide(&View { is_expired: true, ..observer }), Verdict::Bootstrap);
 }
 
 #[test]
 fn if_most_voters_have_lost_their_folders_every_seed_must_answer() {
     let mut wiped = view(&[restarted(1, 10, &[1, 2, 3]), peer(12, &[]), peer(13, &[])]);
-    assert_eq!(resumes(&wiped), (10, true));
-    wiped.silent_seeds.push(seat(4).1.address);
-    waits(&wiped, "10.0.0.4");
+    assert_eq!(resume_plan(&wiped), (10, true));
+    wiped.silent_seeds.push(node_at(4).1.address);
+    assert_waits(&wiped, "10.0.0.4");
     wiped.others[0] = restarted(2, 9, &[1, 2, 3]);
-    assert_eq!(resumes(&wiped), (10, false));
+    assert_eq!(resume_plan(&wiped), (10, false));
 }
 
 #[test]
 fn a_survivor_needs_a_proof_of_death_and_an_answer_from_the_machine() {
     let mut pair = view(&[survivor(1, 10, &[1, 2]), peer(12, &[])]);
-    waits(&pair, "for m2");
-    pair.dead.insert(seat(2).0);
-    assert_eq!(resumes(&pair), (10, true));
+    assert_waits(&pair, "for m2");
+    pair.dead.insert(node_at(2).0);
+    assert_eq!(resume_plan(&pair), (10, true));
     pair.others.clear();
-    waits(&pair, "for m2");
+    assert_waits(&pair, "for m2");
 }
 
 #[test]
 fn a_data_folder_and_a_slow_node_are_waited_for() {
     let folder = Record { kind: Kind::Durable, ..stored(2, (1, 5), &[1, 2]) };
-    waits(&view(&[restarted(1, 10, &[1, 2]), peer(12, &[folder])]), "for m2");
-    waits(&View { late: vec![seat(12).1], ..view(&[peer(11, &[])]) }, "for m2");
+    assert_waits(&view(&[restarted(1, 10, &[1, 2]), peer(12, &[folder])]), "for m2");
+    assert_waits(&View { late: vec![node_at(12).1], ..view(&[peer(11, &[])]) }, "for m2");
 }
 
 #[test]
 fn a_copy_beats_an_empty_cluster_whatever_its_clock_says() {
     let empty = leader(12, &History::new(FormationId::founded(0, 1), Origin::Provisional));
-    let kept = restarted(1, 10, &[1, 2]);
-    assert_eq!(resumes(&view(&[kept.clone(), empty.clone()])), (10, true));
-    waits(&view(&[empty, kept.clone()]), "began empty");
+    let with_copy = restarted(1, 10, &[1, 2]);
+    assert_eq!(resume_plan(&view(&[with_copy.clone(), empty.clone()])), (10, true));
+    assert_waits(&view(&[empty, with_copy.clone()]), "began empty");
     let restored = History::new(FormationId::restored(6_000, 1), Origin::Established);
     let branch = fleet().continued_as(fleet().formation.branch_off(1, 1), 3);
     for history in [fleet(), restored, branch] {
-        let joining = view(&[kept.clone(), leader(12, &history)]);
+        let joining = view(&[with_copy.clone(), leader(12, &history)]);
         assert_eq!(decide(&joining), Verdict::Join(history));
     }
 }
 
 #[test]
-fn of_two_clusters_that_serve_one_yields_unless_both_are_pinned() {
+fn one_of_two_clusters_yields_unless_both_are_pinned() {
     let old = fleet().formation;
     let all = [old, old.next(1), old.recovered(2), old.branch_off(2, 1)].into_iter();
     let all = all.chain([FormationId::founded(9_000, 1), FormationId::restored(7_000, 1)]);

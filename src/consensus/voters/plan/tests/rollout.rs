@@ -1,6 +1,6 @@
 //! The plan while nodes drain and newcomers are unproven.
 
-use super::{calm, id, ids, leave};
+use super::{healthy, id, ids, leave};
 use crate::consensus::voters::plan::*;
 
 fn step(mut view: View, draining: &[u64], unproven: &[u64]) -> Step {
@@ -13,21 +13,21 @@ fn step(mut view: View, draining: &[u64], unproven: &[u64]) -> Step {
 }
 
 #[test]
-fn only_the_second_vote_beside_a_staying_leader_waits() {
-    let mut pair = calm(&[1], &[1, 2]);
-    assert_eq!(step(pair.clone(), &[], &[2]), Step::Rest);
-    assert_eq!(step(pair.clone(), &[1], &[2]), Step::Vote(ids(&[1, 2])));
+fn an_unproven_node_waits_only_as_second_voter_of_a_staying_leader() {
+    let mut pair = healthy(&[1], &[1, 2]);
+    assert_eq!(step(pair.clone(), &[], &[2]), Step::Idle);
+    assert_eq!(step(pair.clone(), &[1], &[2]), Step::SetVoters(ids(&[1, 2])));
     leave(&mut pair, 1);
-    assert_eq!(step(pair, &[], &[2]), Step::Vote(ids(&[1, 2])));
-    assert_eq!(step(calm(&[1], &[1, 2, 3]), &[], &[2, 3]), Step::Vote(ids(&[1, 2, 3])));
+    assert_eq!(step(pair, &[], &[2]), Step::SetVoters(ids(&[1, 2])));
+    assert_eq!(step(healthy(&[1], &[1, 2, 3]), &[], &[2, 3]), Step::SetVoters(ids(&[1, 2, 3])));
 }
 
 #[test]
 fn drains_count_only_while_another_node_can_take_over() {
-    assert_eq!(step(calm(&[1, 2, 3], &[1, 2, 3]), &[1, 2], &[]), Step::HandOver(id(3)));
-    assert_eq!(step(calm(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3], &[]), Step::Rest);
-    let mut view = calm(&[1, 2], &[1, 2, 3]);
-    view.nodes.get_mut(&id(3)).unwrap().is_near = false;
+    assert_eq!(step(healthy(&[1, 2, 3], &[1, 2, 3]), &[1, 2], &[]), Step::HandOver(id(3)));
+    assert_eq!(step(healthy(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3], &[]), Step::Idle);
+    let mut view = healthy(&[1, 2], &[1, 2, 3]);
+    view.nodes.get_mut(&id(3)).unwrap().is_caught_up = false;
     leave(&mut view, 1);
     assert_eq!(step(view, &[2], &[]), Step::HandOver(id(2)));
 }

@@ -3,13 +3,13 @@
 //!
 //! Uses no time or tasks, so every run is the same.
 
-mod parts;
+mod model;
 mod world;
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config as Cases, RngAlgorithm, TestRng, TestRunner};
 
-use self::parts::{Effect, Seen};
+use self::model::{Coverage, Status};
 use self::world::World;
 use crate::pubsub::interest::*;
 
@@ -53,7 +53,7 @@ enum Step {
     ListenerNotices(usize, usize),
     Open(usize, usize),
     /// The listener has waited too long for an acknowledgement.
-    BreakOff(usize, usize),
+    GraftTimeout(usize, usize),
     Unlink(usize, usize),
     Link(usize, usize),
     /// A planned leave.
@@ -62,22 +62,22 @@ enum Step {
 }
 
 /// One of so many, but half of the time a certain one: what is rare needs many steps around the same few things.
-fn often(usual: usize, count: usize) -> impl Strategy<Value = usize> + Clone {
+fn biased(usual: usize, count: usize) -> impl Strategy<Value = usize> + Clone {
     prop_oneof![Just(usual), 0..count]
 }
 
 fn pair() -> impl Strategy<Value = (usize, usize)> {
-    (often(0, NODES), often(1, NODES))
+    (biased(0, NODES), biased(1, NODES))
         .prop_map(|(from, to)| if from == to { (from, (to + 1) % NODES) } else { (from, to) })
 }
 
 fn step(with_faults: bool) -> BoxedStrategy<Step> {
-    let what = (often(1, NODES), 0..SUBSCRIBERS, often(0, SUBSCRIPTIONS.len()));
-    let message = (often(0, NODES), often(0, NAMES.len()));
+    let subscription = (biased(1, NODES), 0..SUBSCRIBERS, biased(0, SUBSCRIPTIONS.len()));
+    let message = (biased(0, NODES), biased(0, NAMES.len()));
     let usual = prop_oneof![
-        8 => what.clone().prop_map(|(node, own, name)| Step::Subscribe(node, own, name)),
-        8 => what.prop_map(|(node, own, name)| Step::Unsubscribe(node, own, name)),
-        2 => (0..NODES, 0..SUBSCRIBERS).prop_map(|(node, own)| Step::Drop(node, own)),
+        8 => subscription.clone().prop_map(|(node, slot, name)| Step::Subscribe(node, slot, name)),
+        8 => subscription.prop_map(|(node, slot, name)| Step::Unsubscribe(node, slot, name)),
+        2 => (0..NODES, 0..SUBSCRIBERS).prop_map(|(node, slot)| Step::Drop(node, slot)),
         1 => (0..NODES).prop_map(Step::GiveUp),
         24 => message.clone().prop_map(|(node, name)| Step::Publish(node, name)),
         6 => pair().prop_map(|(from, to)| Step::Flush(from, to)),
@@ -91,7 +91,7 @@ fn step(with_faults: bool) -> BoxedStrategy<Step> {
         4 => (pair(), 0..4_usize).prop_map(|((from, to), n)| Step::Cut(from, to, n)),
         4 => pair().prop_map(|(from, to)| Step::PublisherNotices(from, to)),
         4 => pair().prop_map(|(from, to)| Step::ListenerNotices(from, to)),
-        2 => pair().prop_map(|(from, to)| Step::BreakOff(from, to)),
+        2 => pair().prop_map(|(from, to)| Step::GraftTimeout(from, to)),
         1 => pair().prop_map(|(from, to)| Step::Unlink(from, to)),
         1 => pair().prop_map(|(from, to)| Step::Link(from, to)),
         1 => (0..NODES).prop_map(Step::Stop),
@@ -100,8 +100,8 @@ fn step(with_faults: bool) -> BoxedStrategy<Step> {
     if with_faults { prop_oneof![4 => usual, 1 => faults].boxed() } else { usual.boxed() }
 }
 
-fn played(limits: Limits, with_faults: bool, cases: u32) -> Seen {
-    let seen = Seen::default();
+fn run_cases(limits: Limits, with_faults: bool, cases: u32) -> Coverage {
+    let coverage = Coverage::default();
     // In long runs most debts are forgiven by some later break; short ones show the losses that no
     // node reports.
     let any = |count| prop::collection::vec(step(with_faults), 1..count);
@@ -112,23 +112,27 @@ fn played(limits: Limits, with_faults: bool, cases: u32) -> Seen {
         TestRng::deterministic_rng(RngAlgorithm::ChaCha),
     )
     .run(&steps, |steps| {
-        let mut world = World::new(limits, &seen);
+        let mut world = World::new(limits, &coverage);
         for step in steps {
             world.play(step);
             world.check_bounds();
         }
         world.settle();
         world.check_bounds();
-        world.check_notes();
-        prop_assert!(world.debts.is_empty(), "neither sent nor told: {:?}", world.debts);
-        let pending = |effect: &Effect| matches!(effect, Effect::Pending(_));
-        prop_assert!(!world.effects.values().any(pending), "waits for ever: {:?}", world.effects);
-        prop_assert!(world.is_quiet());
-        prop_assert!(with_faults || world.told == 0, "told of losses without any");
+        world.check_prunes();
+        prop_assert!(
+            world.obligations.is_empty(),
+            "neither sent nor told: {:?}",
+            world.obligations
+        );
+        let pending = |status: &Status| matches!(status, Status::Pending(_));
+        prop_assert!(!world.statuses.values().any(pending), "waits for ever: {:?}", world.statuses);
+        prop_assert!(world.is_idle());
+        prop_assert!(with_faults || world.loss_reports == 0, "told of losses without any");
         Ok(())
     });
     outcome.unwrap();
-    seen
+    coverage
 }
 
 fn limits(prunes: usize, bytes: u64) -> Limits {
@@ -136,39 +140,43 @@ fn limits(prunes: usize, bytes: u64) -> Limits {
 }
 
 #[test]
-fn whoever_has_subscribed_gets_everything_or_is_told() {
-    let seen = played(limits(100, 1_000), true, 2_500);
-    let rare = [&seen.cut_off, &seen.acknowledged, &seen.waits, &seen.tells];
-    assert!(rare.iter().all(|counter| counter.get() > 50), "{seen:?}");
-    assert!(seen.stale.get() > 0, "{seen:?}");
-    assert!(seen.prunes.get() > 1_000 && seen.debts.get() > 1_000, "{seen:?}");
+fn subscriber_gets_every_message_or_a_loss_report() {
+    let coverage = run_cases(limits(100, 1_000), true, 2_500);
+    let rare =
+        [&coverage.aborted_grafts, &coverage.acknowledged, &coverage.waits, &coverage.loss_reports];
+    assert!(rare.iter().all(|counter| counter.get() > 50), "{coverage:?}");
+    assert!(coverage.stale.get() > 0, "{coverage:?}");
+    assert!(coverage.prunes.get() > 1_000 && coverage.obligations.get() > 1_000, "{coverage:?}");
 }
 
 #[test]
-fn tables_that_are_too_small_cost_messages_but_no_promises() {
+fn invariant_holds_with_tiny_tables() {
     for (prunes, bytes) in [(2, 1_000), (100, 4), (1, 2), (0, 0)] {
-        let seen = played(limits(prunes, bytes), true, 300);
-        assert!(prunes == 0 || seen.space.get() > 5, "{seen:?}");
+        let coverage = run_cases(limits(prunes, bytes), true, 300);
+        assert!(prunes == 0 || coverage.evictions.get() > 5, "{coverage:?}");
     }
 }
 
 #[test]
-fn without_faults_nothing_is_told_missing() {
-    let seen = played(limits(100, 1_000), false, 500);
-    assert_eq!(seen.tells.get(), 0);
-    assert!(seen.acknowledged.get() > 100, "{seen:?}");
+fn no_loss_is_reported_without_faults() {
+    let coverage = run_cases(limits(100, 1_000), false, 500);
+    assert_eq!(coverage.loss_reports.get(), 0);
+    assert!(coverage.acknowledged.get() > 100, "{coverage:?}");
 }
 
 /// What random steps seldom line up: two subscribers around one cut, of whom the second comes when nothing waits any more.
 #[test]
-fn who_comes_behind_a_cut_graft_is_told_too() {
-    let seen = Seen::default();
-    let mut world = World::new(limits(100, 1_000), &seen);
+fn subscriber_after_aborted_graft_gets_loss_report() {
+    let coverage = Coverage::default();
+    let mut world = World::new(limits(100, 1_000), &coverage);
     let pruned = [Step::Publish(0, 0), Step::Publish(0, 0), Step::Exchange(0, 1)];
     let cut = [Step::Subscribe(1, 0, 0), Step::Cut(0, 1, 0), Step::ListenerNotices(0, 1)];
     let withheld = [Step::Subscribe(1, 1, 0), Step::Publish(0, 0)];
     pruned.into_iter().chain(cut).chain(withheld).for_each(|step| world.play(step));
-    assert_eq!((seen.prunes.get(), seen.cut_off.get(), world.debts.len()), (1, 1, 2));
+    assert_eq!(
+        (coverage.prunes.get(), coverage.aborted_grafts.get(), world.obligations.len()),
+        (1, 1, 2)
+    );
     world.settle();
-    assert!(world.debts.is_empty() && world.is_quiet(), "{:?}", world.debts);
+    assert!(world.obligations.is_empty() && world.is_idle(), "{:?}", world.obligations);
 }

@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::parts::{
-    Answer, Debt, Effect, Frame, ModelPeerStream, Node, Seen, Stream, id, more, node, place,
+use super::model::{
+    Answer, Coverage, Frame, ModelPeerStream, Node, Obligation, Status, Stream, id, increment,
+    index_of, node,
 };
 use super::{NAMES, NODES, SUBSCRIPTIONS, Step};
 use crate::command::glob;
@@ -17,24 +18,33 @@ use crate::pubsub::peers::wire::Hello;
 
 pub(crate) struct World<'a> {
     limits: Limits,
-    seen: &'a Seen,
+    coverage: &'a Coverage,
     nodes: Vec<Node>,
     peer_streams: BTreeMap<(usize, usize), ModelPeerStream>,
     streams: Vec<Stream>,
     /// By node, subscriber and place in the subscriptions.
-    pub(crate) effects: BTreeMap<(usize, SubscriberId, usize), Effect>,
-    pub(crate) debts: BTreeSet<Debt>,
-    said: u64,
-    pub(crate) told: u64,
+    pub(crate) statuses: BTreeMap<(usize, SubscriberId, usize), Status>,
+    pub(crate) obligations: BTreeSet<Obligation>,
+    serial: u64,
+    pub(crate) loss_reports: u64,
 }
 
 impl<'a> World<'a> {
-    pub(crate) fn new(limits: Limits, seen: &'a Seen) -> Self {
+    pub(crate) fn new(limits: Limits, coverage: &'a Coverage) -> Self {
         let nodes = (0..NODES).map(|_| node(limits, 1)).collect();
-        let (peer_streams, streams, effects, debts) = Default::default();
-        let (said, told) = (0, 0);
-        let mut world =
-            Self { limits, seen, nodes, peer_streams, streams, effects, debts, said, told };
+        let (peer_streams, streams, statuses, obligations) = Default::default();
+        let (serial, loss_reports) = (0, 0);
+        let mut world = Self {
+            limits,
+            coverage,
+            nodes,
+            peer_streams,
+            streams,
+            statuses,
+            obligations,
+            serial,
+            loss_reports,
+        };
         for (from, to) in Self::pairs() {
             world.link(from, to);
             world.open(from, to);
@@ -48,16 +58,16 @@ impl<'a> World<'a> {
         pairs.filter(|(from, to)| from != to)
     }
 
-    fn number(&mut self, node: usize) -> u64 {
+    fn next_number(&mut self, node: usize) -> u64 {
         self.nodes[node].last_number += 1;
         self.nodes[node].last_number
     }
 
     pub(crate) fn play(&mut self, step: Step) {
         match step {
-            Step::Subscribe(node, own, name) => self.subscribe(node, own, name),
-            Step::Unsubscribe(node, own, name) => self.unsubscribe(node, own, name),
-            Step::Drop(node, own) => self.drop_subscriber(node, own),
+            Step::Subscribe(node, slot, name) => self.subscribe(node, slot, name),
+            Step::Unsubscribe(node, slot, name) => self.unsubscribe(node, slot, name),
+            Step::Drop(node, slot) => self.drop_subscriber(node, slot),
             Step::GiveUp(node) => self.give_up(node),
             Step::Publish(node, name) => self.publish(node, name, true),
             Step::Overflow(node, name) => self.publish(node, name, false),
@@ -69,7 +79,7 @@ impl<'a> World<'a> {
             Step::PublisherNotices(from, to) => self.publisher_notices(from, to),
             Step::ListenerNotices(from, to) => self.listener_notices(from, to),
             Step::Open(from, to) => self.open(from, to),
-            Step::BreakOff(from, to) => self.break_off(from, to),
+            Step::GraftTimeout(from, to) => self.graft_timeout(from, to),
             Step::Unlink(from, to) => self.unlink(from, to),
             Step::Link(from, to) => self.link(from, to),
             Step::Stop(node) => self.stop(node),
@@ -79,46 +89,47 @@ impl<'a> World<'a> {
 
     // --- What programs do.
 
-    fn subscribe(&mut self, node: usize, own: usize, name: usize) {
+    fn subscribe(&mut self, node: usize, slot: usize, name: usize) {
         if self.nodes[node].is_stopped {
             return;
         }
-        let subscriber = self.nodes[node].subscribers[own];
+        let subscriber = self.nodes[node].subscribers[slot];
         let (kind, text) = SUBSCRIPTIONS[name];
         self.nodes[node].table.subscribe(subscriber, kind, text, ()).unwrap();
         let event = Event::Subscribed { subscriber, kind, name: text };
         let ticket = self.handle(node, event);
-        let effect = ticket.map_or(Effect::Resolved, Effect::Pending);
-        self.effects.insert((node, subscriber, name), effect);
+        let status = ticket.map_or(Status::Resolved, Status::Pending);
+        self.statuses.insert((node, subscriber, name), status);
     }
 
-    fn unsubscribe(&mut self, node: usize, own: usize, name: usize) {
-        let subscriber = self.nodes[node].subscribers[own];
+    fn unsubscribe(&mut self, node: usize, slot: usize, name: usize) {
+        let subscriber = self.nodes[node].subscribers[slot];
         let (kind, text) = SUBSCRIPTIONS[name];
         if self.nodes[node].table.unsubscribe(subscriber, kind, text) {
-            self.effects.remove(&(node, subscriber, name));
-            self.debts.retain(|debt| (debt.listener, debt.subscriber) != (node, subscriber));
+            self.statuses.remove(&(node, subscriber, name));
+            self.obligations
+                .retain(|entry| (entry.listener, entry.subscriber) != (node, subscriber));
         }
     }
 
-    fn drop_subscriber(&mut self, node: usize, own: usize) {
+    fn drop_subscriber(&mut self, node: usize, slot: usize) {
         let fresh = self.nodes[node].table.add(());
-        let subscriber = std::mem::replace(&mut self.nodes[node].subscribers[own], fresh);
+        let subscriber = std::mem::replace(&mut self.nodes[node].subscribers[slot], fresh);
         self.nodes[node].table.remove(subscriber);
-        self.effects.retain(|(at, who, _), _| (*at, *who) != (node, subscriber));
-        self.debts.retain(|debt| (debt.listener, debt.subscriber) != (node, subscriber));
+        self.statuses.retain(|(at, owner, _), _| (*at, *owner) != (node, subscriber));
+        self.obligations.retain(|entry| (entry.listener, entry.subscriber) != (node, subscriber));
         self.handle(node, Event::Dropped(subscriber));
     }
 
     fn give_up(&mut self, node: usize) {
-        let mut own = self.effects.iter_mut().filter(|((at, ..), _)| *at == node);
-        let pending = own.find_map(|(_, effect)| match *effect {
-            Effect::Pending(ticket) => Some((effect, ticket)),
-            Effect::Resolved | Effect::GivenUp => None,
+        let mut entries = self.statuses.iter_mut().filter(|((at, ..), _)| *at == node);
+        let pending = entries.find_map(|(_, status)| match *status {
+            Status::Pending(ticket) => Some((status, ticket)),
+            Status::Resolved | Status::Cancelled => None,
         });
-        if let Some((effect, ticket)) = pending {
-            *effect = Effect::GivenUp;
-            self.handle(node, Event::GivenUp(ticket));
+        if let Some((status, ticket)) = pending {
+            *status = Status::Cancelled;
+            self.handle(node, Event::Cancelled(ticket));
         }
     }
 
@@ -126,9 +137,9 @@ impl<'a> World<'a> {
         if self.nodes[node].is_stopped {
             return;
         }
-        self.said += 1;
-        let (said, (kind, channel)) = (self.said, NAMES[name]);
-        self.incur(node, kind, channel);
+        self.serial += 1;
+        let (serial, (kind, channel)) = (self.serial, NAMES[name]);
+        self.expect_delivery(node, kind, channel);
         let pruners = self.nodes[node].interest.pruners(kind, channel).to_vec();
         for ((_, to), peer_stream) in
             self.peer_streams.iter_mut().filter(|((from, _), _)| *from == node)
@@ -139,29 +150,29 @@ impl<'a> World<'a> {
             let number = peer_stream.next;
             peer_stream.next += 1;
             if has_space {
-                peer_stream.waiting.push_back(Frame::Message { number, said, name });
+                peer_stream.queue.push_back(Frame::Message { number, serial, name });
             }
         }
     }
 
     /// Notes who must get the message that is published now.
-    fn incur(&mut self, publisher: usize, kind: Kind, channel: &[u8]) {
-        for ((listener, subscriber, name), effect) in &self.effects {
+    fn expect_delivery(&mut self, publisher: usize, kind: Kind, channel: &[u8]) {
+        for ((listener, subscriber, name), status) in &self.statuses {
             // A node is ready when all others' peer streams have reached it, and counts for others when its own has reached them.
             let is_linked = self.peer_streams.contains_key(&(publisher, *listener))
                 && self.peer_streams.contains_key(&(*listener, publisher))
                 && self.nodes[*listener].arrivals.get(id(publisher)).is_some()
-                && self.nodes[*listener].heard.get(&publisher)
+                && self.nodes[*listener].generations.get(&publisher)
                     == Some(&self.nodes[publisher].generation);
-            let (wanted, text) = SUBSCRIPTIONS[*name];
-            let is_meant = match wanted {
+            let (subscribed, text) = SUBSCRIPTIONS[*name];
+            let is_match = match subscribed {
                 Kind::Pattern => kind == Kind::Channel && glob::matches(text, channel),
-                Kind::Channel | Kind::Sharded => wanted == kind && text == channel,
+                Kind::Channel | Kind::Sharded => subscribed == kind && text == channel,
             };
-            if is_meant && is_linked && *effect == Effect::Resolved {
-                let (listener, subscriber, said) = (*listener, *subscriber, self.said);
-                self.debts.insert(Debt { listener, subscriber, publisher, said });
-                more(&self.seen.debts);
+            if is_match && is_linked && *status == Status::Resolved {
+                let (listener, subscriber, serial) = (*listener, *subscriber, self.serial);
+                self.obligations.insert(Obligation { listener, subscriber, publisher, serial });
+                increment(&self.coverage.obligations);
             }
         }
     }
@@ -169,60 +180,62 @@ impl<'a> World<'a> {
     // --- What the tables decide.
 
     fn handle(&mut self, node: usize, event: Event<'_>) -> Option<Ticket> {
-        let mut waits = None;
+        let mut wait_ticket = None;
         for action in self.nodes[node].interest.handle(event) {
             match action {
                 Action::Acknowledge { peer, id } => {
-                    let peer_stream = self.peer_streams.get_mut(&(node, place(peer))).unwrap();
+                    let peer_stream = self.peer_streams.get_mut(&(node, index_of(peer))).unwrap();
                     peer_stream
-                        .waiting
+                        .queue
                         .push_back(Frame::Grafted { attempt: peer_stream.attempt, id });
                 }
                 Action::Prune { publisher, name } => {
-                    more(&self.seen.prunes);
-                    self.say_back(node, publisher, Answer::Prune(name));
+                    increment(&self.coverage.prunes);
+                    self.send_back(node, publisher, Answer::Prune(name));
                 }
                 Action::Graft { publisher, id, names } => {
-                    self.say_back(node, publisher, Answer::Graft(id, names));
+                    self.send_back(node, publisher, Answer::Graft(id, names));
                 }
                 Action::Wait(ticket) => {
-                    more(&self.seen.waits);
-                    waits = Some(ticket);
+                    increment(&self.coverage.waits);
+                    wait_ticket = Some(ticket);
                 }
                 Action::Resolved(ticket) => {
-                    let pending = self.effects.iter_mut().filter(|((at, ..), _)| *at == node);
+                    let pending = self.statuses.iter_mut().filter(|((at, ..), _)| *at == node);
                     pending
-                        .filter(|(_, effect)| **effect == Effect::Pending(ticket))
-                        .for_each(|(_, effect)| *effect = Effect::Resolved);
+                        .filter(|(_, status)| **status == Status::Pending(ticket))
+                        .for_each(|(_, status)| *status = Status::Resolved);
                 }
-                Action::Tell { subscriber, publisher } => self.tell(node, subscriber, publisher),
+                Action::ReportLoss { subscriber, publisher } => {
+                    self.report_loss(node, subscriber, publisher)
+                }
                 Action::Refuse { id, .. } => panic!("graft {id} is not known"),
             }
         }
-        waits
+        wait_ticket
     }
 
-    fn say_back(&mut self, listener: usize, publisher: NodeId, answer: Answer) {
-        let stream = self.nodes[listener].ways_back[&place(publisher)];
+    fn send_back(&mut self, listener: usize, publisher: NodeId, answer: Answer) {
+        let stream = self.nodes[listener].return_paths[&index_of(publisher)];
         let stream = &mut self.streams[stream];
         if !stream.is_cut {
             stream.back.push_back(answer);
         }
     }
 
-    fn tell(&mut self, listener: usize, subscriber: SubscriberId, publisher: NodeId) {
-        let publisher = place(publisher);
-        self.told += 1;
-        more(&self.seen.tells);
-        self.debts.retain(|debt| {
-            (debt.listener, debt.subscriber, debt.publisher) != (listener, subscriber, publisher)
+    fn report_loss(&mut self, listener: usize, subscriber: SubscriberId, publisher: NodeId) {
+        let publisher = index_of(publisher);
+        self.loss_reports += 1;
+        increment(&self.coverage.loss_reports);
+        self.obligations.retain(|entry| {
+            (entry.listener, entry.subscriber, entry.publisher) != (listener, subscriber, publisher)
         });
     }
 
-    fn tell_all(&mut self, listener: usize, publisher: usize, gap: Option<Gap>) {
+    fn report_gap(&mut self, listener: usize, publisher: usize, gap: Option<Gap>) {
         if gap.is_some() {
             for subscriber in self.nodes[listener].subscribers.clone() {
-                self.tell(listener, subscriber, id(publisher));
+                self.report_loss(listener, subscriber, id(publisher));
             }
         }
     }
@@ -233,10 +246,12 @@ impl<'a> World<'a> {
         if self.nodes[from].is_stopped || self.peer_streams.contains_key(&(from, to)) {
             return;
         }
-        let number = self.number(from);
-        let (attempt, next, told, waiting, stream) = (0, 0, 0, VecDeque::new(), None);
-        self.peer_streams
-            .insert((from, to), ModelPeerStream { number, attempt, next, told, waiting, stream });
+        let number = self.next_number(from);
+        let (attempt, next, announced, queue, stream) = (0, 0, 0, VecDeque::new(), None);
+        self.peer_streams.insert(
+            (from, to),
+            ModelPeerStream { number, attempt, next, announced, queue, stream },
+        );
     }
 
     fn unlink(&mut self, from: usize, to: usize) {
@@ -244,32 +259,36 @@ impl<'a> World<'a> {
         if let Some(stream) = peer_stream.stream {
             self.streams[stream].is_cut = true;
         }
-        self.handle(from, Event::Unpruned(id(to)));
+        self.handle(from, Event::PeerReset(id(to)));
         self.forget(from, to);
     }
 
     fn forget(&mut self, listener: usize, publisher: usize) {
         let gap = self.nodes[listener].arrivals.forget(id(publisher));
-        self.tell_all(listener, publisher, gap);
+        self.report_gap(listener, publisher, gap);
         self.handle(listener, Event::Forgotten(id(publisher)));
     }
 
     fn open(&mut self, from: usize, to: usize) {
-        let is_there = !self.nodes[to].is_stopped;
-        let attempt = self.number(from);
+        let is_running = !self.nodes[to].is_stopped;
+        let attempt = self.next_number(from);
         let generation = self.nodes[from].generation;
         let Some(peer_stream) = self.peer_streams.get_mut(&(from, to)) else { return };
-        if !is_there || peer_stream.stream.is_some() {
+        if !is_running || peer_stream.stream.is_some() {
             return;
         }
         peer_stream.attempt = attempt;
-        let first = peer_stream.waiting.iter().find_map(|frame| match frame {
+        let first = peer_stream.queue.iter().find_map(|frame| match frame {
             Frame::Message { number, .. } => Some(*number),
             Frame::Grafted { .. } | Frame::Run(_) | Frame::End => None,
         });
-        peer_stream.told = first.unwrap_or(peer_stream.next);
-        let hello =
-            Hello { generation, attempt, peer_stream: peer_stream.number, next: peer_stream.told };
+        peer_stream.announced = first.unwrap_or(peer_stream.next);
+        let hello = Hello {
+            generation,
+            attempt,
+            peer_stream: peer_stream.number,
+            next: peer_stream.announced,
+        };
         peer_stream.stream = Some(self.streams.len());
         self.streams.push(Stream {
             pair: (from, to),
@@ -277,24 +296,24 @@ impl<'a> World<'a> {
             forward: VecDeque::new(),
             back: VecDeque::new(),
             is_cut: false,
-            heard: None,
+            stream_id: None,
         });
-        self.handle(from, Event::Unpruned(id(to)));
+        self.handle(from, Event::PeerReset(id(to)));
     }
 
     fn flush(&mut self, from: usize, to: usize) {
         let Some(peer_stream) = self.peer_streams.get_mut(&(from, to)) else { return };
         let Some(stream) = peer_stream.stream else { return };
         let stream = &mut self.streams[stream];
-        let mut frames = std::mem::take(&mut peer_stream.waiting);
+        let mut frames = std::mem::take(&mut peer_stream.queue);
         let last = frames.iter().rev().find_map(|frame| match frame {
             Frame::Message { number, .. } => Some(number + 1),
             Frame::Grafted { .. } | Frame::Run(_) | Frame::End => None,
         });
-        if last.unwrap_or(peer_stream.told) < peer_stream.next {
+        if last.unwrap_or(peer_stream.announced) < peer_stream.next {
             frames.push_back(Frame::Run(peer_stream.next));
         }
-        peer_stream.told = peer_stream.next;
+        peer_stream.announced = peer_stream.next;
         if !stream.is_cut {
             stream.forward.append(&mut frames);
         }
@@ -316,54 +335,56 @@ impl<'a> World<'a> {
         let stream = &mut self.streams[number];
         let (from, to) = stream.pair;
         if let Some(hello) = stream.hello.take() {
-            let Ok((heard, gap)) = self.nodes[to].arrivals.open(id(from), hello) else { return };
-            stream.heard = Some(heard);
-            self.nodes[to].ways_back.insert(from, number);
-            self.nodes[to].heard.insert(from, hello.generation);
-            self.tell_all(to, from, gap);
+            let Ok((stream_id, gap)) = self.nodes[to].arrivals.open(id(from), hello) else {
+                return;
+            };
+            stream.stream_id = Some(stream_id);
+            self.nodes[to].return_paths.insert(from, number);
+            self.nodes[to].generations.insert(from, hello.generation);
+            self.report_gap(to, from, gap);
             self.handle(to, Event::Opened(id(from)));
             return;
         }
         let Some(frame) = stream.forward.pop_front() else { return };
-        let Some(heard) = stream.heard else { return };
-        if self.nodes[to].arrivals.check(id(from), heard).is_err() {
+        let Some(stream_id) = stream.stream_id else { return };
+        if self.nodes[to].arrivals.check(id(from), stream_id).is_err() {
             return;
         }
         match frame {
-            Frame::Run(first) => self.run(from, to, heard, first),
-            Frame::Message { number, said, name } => {
-                self.run(from, to, heard, number);
-                self.nodes[to].arrivals.message(id(from), heard).unwrap();
-                self.arrive(from, to, said, name);
+            Frame::Run(first) => self.run(from, to, stream_id, first),
+            Frame::Message { number, serial, name } => {
+                self.run(from, to, stream_id, number);
+                self.nodes[to].arrivals.count_message(id(from), stream_id).unwrap();
+                self.arrive(from, to, serial, name);
             }
-            Frame::Grafted { attempt, id: graft } if attempt == heard.attempt() => {
-                more(&self.seen.acknowledged);
+            Frame::Grafted { attempt, id: graft } if attempt == stream_id.attempt() => {
+                increment(&self.coverage.acknowledged);
                 self.handle(to, Event::Acknowledged { publisher: id(from), id: graft });
             }
-            Frame::Grafted { .. } => more(&self.seen.stale),
+            Frame::Grafted { .. } => increment(&self.coverage.stale),
             Frame::End => self.close(number, true),
         }
     }
 
-    fn run(&mut self, from: usize, to: usize, heard: StreamId, first: u64) {
-        let gap = self.nodes[to].arrivals.run(id(from), heard, first).unwrap();
-        self.tell_all(to, from, gap);
+    fn run(&mut self, from: usize, to: usize, stream_id: StreamId, first: u64) {
+        let gap = self.nodes[to].arrivals.start_run(id(from), stream_id, first).unwrap();
+        self.report_gap(to, from, gap);
     }
 
-    fn arrive(&mut self, publisher: usize, listener: usize, said: u64, name: usize) {
+    fn arrive(&mut self, publisher: usize, listener: usize, serial: u64, name: usize) {
         let (kind, channel) = NAMES[name];
         let mut reached = BTreeSet::new();
-        self.nodes[listener].table.matching(kind, channel, |found| {
-            reached.insert(found.subscriber);
+        self.nodes[listener].table.matching(kind, channel, |matched| {
+            reached.insert(matched.subscriber);
         });
         for &subscriber in &reached {
-            self.debts.remove(&Debt { listener, subscriber, publisher, said });
+            self.obligations.remove(&Obligation { listener, subscriber, publisher, serial });
         }
         if reached.is_empty() {
-            let before = self.nodes[listener].interest.tally(id(publisher));
+            let before = self.nodes[listener].interest.stats(id(publisher));
             self.handle(listener, Event::Unwanted { publisher: id(publisher), kind, channel });
-            if self.nodes[listener].interest.tally(id(publisher)).grafts > before.grafts {
-                more(&self.seen.space);
+            if self.nodes[listener].interest.stats(id(publisher)).grafts > before.grafts {
+                increment(&self.coverage.evictions);
             }
         }
     }
@@ -382,7 +403,7 @@ impl<'a> World<'a> {
                 }
                 Some(Answer::Graft(graft, names)) => {
                     let names = &names;
-                    self.handle(from, Event::GraftAsked { peer: id(to), id: graft, names });
+                    self.handle(from, Event::GraftRequested { peer: id(to), id: graft, names });
                 }
             }
         }
@@ -412,21 +433,21 @@ impl<'a> World<'a> {
         let Some(peer_stream) = self.peer_streams.get_mut(&(from, to)) else { return };
         if peer_stream.stream.is_some_and(|stream| self.streams[stream].is_cut) {
             peer_stream.stream = None;
-            self.handle(from, Event::Unpruned(id(to)));
+            self.handle(from, Event::PeerReset(id(to)));
         }
     }
 
     fn listener_notices(&mut self, from: usize, to: usize) {
-        if let Some(stream) = self.nodes[to].ways_back.get(&from).copied()
+        if let Some(stream) = self.nodes[to].return_paths.get(&from).copied()
             && self.streams[stream].is_cut
         {
             self.close(stream, false);
         }
     }
 
-    fn break_off(&mut self, from: usize, to: usize) {
+    fn graft_timeout(&mut self, from: usize, to: usize) {
         if self.nodes[to].interest.oldest_graft(id(from)).is_some()
-            && let Some(stream) = self.nodes[to].ways_back.get(&from).copied()
+            && let Some(stream) = self.nodes[to].return_paths.get(&from).copied()
         {
             self.streams[stream].is_cut = true;
             self.streams[stream].back.truncate(1);
@@ -438,16 +459,16 @@ impl<'a> World<'a> {
         let stream = &mut self.streams[stream];
         let (from, to) = stream.pair;
         stream.forward.clear();
-        let Some(heard) = stream.heard.take() else { return };
-        if self.nodes[to].arrivals.check(id(from), heard).is_err() {
+        let Some(stream_id) = stream.stream_id.take() else { return };
+        if self.nodes[to].arrivals.check(id(from), stream_id).is_err() {
             return;
         }
         if self.nodes[to].interest.oldest_graft(id(from)).is_some() {
-            more(&self.seen.cut_off);
+            increment(&self.coverage.aborted_grafts);
         }
-        self.nodes[to].ways_back.remove(&from);
+        self.nodes[to].return_paths.remove(&from);
         self.handle(to, Event::Closed { publisher: id(from), is_clean });
-        self.nodes[to].arrivals.close(id(from), heard, is_clean);
+        self.nodes[to].arrivals.close(id(from), stream_id, is_clean);
         if !self.peer_streams.contains_key(&(to, from)) {
             self.forget(to, from);
         }
@@ -469,13 +490,13 @@ impl<'a> World<'a> {
     }
 
     fn end_listening(&mut self, node: usize) {
-        self.debts.retain(|debt| debt.listener != node);
-        self.effects.retain(|(at, ..), _| *at != node);
+        self.obligations.retain(|entry| entry.listener != node);
+        self.statuses.retain(|(at, ..), _| *at != node);
         for stream in self.streams.iter_mut().filter(|stream| stream.pair.1 == node) {
-            (stream.is_cut, stream.heard, stream.hello) = (true, None, None);
+            (stream.is_cut, stream.stream_id, stream.hello) = (true, None, None);
             stream.forward.clear();
         }
-        self.nodes[node].ways_back.clear();
+        self.nodes[node].return_paths.clear();
     }
 
     /// Keeps its id, and nothing else.
@@ -484,9 +505,10 @@ impl<'a> World<'a> {
         let generation = self.nodes[restarted].generation + 1;
         self.nodes[restarted] = node(self.limits, generation);
         self.peer_streams.retain(|(from, _), _| *from != restarted);
-        let own = self.streams.iter_mut().filter(|stream| stream.pair.0 == restarted);
+        let outgoing = self.streams.iter_mut().filter(|stream| stream.pair.0 == restarted);
         // What was ended cleanly still arrives.
-        own.filter(|stream| !matches!(stream.forward.back(), Some(Frame::End)))
+        outgoing
+            .filter(|stream| !matches!(stream.forward.back(), Some(Frame::End)))
             .for_each(|stream| stream.is_cut = true);
         (0..NODES).filter(|to| *to != restarted).for_each(|to| self.link(restarted, to));
     }
@@ -514,22 +536,22 @@ impl<'a> World<'a> {
 
     pub(crate) fn check_bounds(&self) {
         for node in &self.nodes {
-            node.interest.held.check(self.limits);
-            node.interest.noted.check(self.limits);
+            node.interest.remote.check(self.limits);
+            node.interest.local.check(self.limits);
         }
     }
 
     /// Tells whether no subscriber waits, and nothing is owed.
-    pub(crate) fn is_quiet(&self) -> bool {
-        self.nodes.iter().all(|node| node.interest.noted.is_quiet())
+    pub(crate) fn is_idle(&self) -> bool {
+        self.nodes.iter().all(|node| node.interest.local.is_idle())
     }
 
     /// Nothing is withheld from a node that does not know it, nor from one that wants it.
-    pub(crate) fn check_notes(&self) {
+    pub(crate) fn check_prunes(&self) {
         for (from, to) in Self::pairs() {
             for (kind, channel) in NAMES {
                 if self.nodes[from].interest.pruners(kind, channel).contains(&id(to)) {
-                    assert!(self.nodes[to].interest.noted.has(id(from), kind, channel));
+                    assert!(self.nodes[to].interest.local.has(id(from), kind, channel));
                     self.nodes[to].table.matching(kind, channel, |_| panic!("it is wanted"));
                 }
             }

@@ -1,0 +1,111 @@
+//! Passes a matchmaker's driver calls to the crate's driver, with rooms as JSON.
+//!
+//! The crate filters, sorts, binds and retries. Invariant: an invalid row, condition or order is
+//! refused with the crate's error text.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate::presence::driver::{ClusterDriver, Conditions, Driver as _, Error, Order, Row, Sort};
+
+use crate::call;
+use crate::value::{Failure, Value};
+
+/// What is asked of a driver.
+#[derive(Clone, Debug)]
+pub(crate) enum DriverCall {
+    Has(String),
+    Query { conditions: String, sort: String },
+    FindOne { conditions: String, sort: String },
+    FindByIds(Vec<String>),
+    Insert(String),
+    Persist(String),
+    Remove(String),
+    RemoveOf { room: String, process: String },
+    Cleanup(String),
+    Clear,
+}
+
+impl DriverCall {
+    /// Reads the name of a call and its words, as `lib/handle.cjs` gives them.
+    pub(crate) fn parse(name: &str, words: Vec<String>) -> Option<Self> {
+        if name == "findByIds" {
+            return Some(Self::FindByIds(words));
+        }
+        let mut words = words.into_iter();
+        let mut word = || words.next().unwrap_or_default();
+        Some(match name {
+            "has" => Self::Has(word()),
+            "query" => Self::Query { conditions: word(), sort: word() },
+            "findOne" => Self::FindOne { conditions: word(), sort: word() },
+            "insert" => Self::Insert(word()),
+            "persist" => Self::Persist(word()),
+            "remove" => Self::Remove(word()),
+            "removeOf" => Self::RemoveOf { room: word(), process: word() },
+            "cleanup" => Self::Cleanup(word()),
+            "clear" => Self::Clear,
+            _ => return None,
+        })
+    }
+
+    /// Does it.
+    pub(crate) async fn run(self, driver: ClusterDriver) -> Value {
+        self.try_run(&driver).await.unwrap_or_else(|error| error_value(&error))
+    }
+
+    async fn try_run(self, driver: &ClusterDriver) -> Result<Value, Error> {
+        let text = |row: &Row| Value::Text(row.bytes());
+        Ok(match self {
+            Self::Has(room) => Value::Boolean(driver.has(&room).await?),
+            Self::Query { conditions, sort } => {
+                let (conditions, sort) = (Conditions::parse(&conditions)?, parse_sort(&sort)?);
+                let rows = driver.query(&conditions, &sort).await?;
+                Value::Text(json_array(rows.iter().map(Some)))
+            }
+            Self::FindOne { conditions, sort } => {
+                let (conditions, sort) = (Conditions::parse(&conditions)?, parse_sort(&sort)?);
+                driver.find_one(&conditions, &sort).await?.as_ref().map_or(Value::Null, text)
+            }
+            Self::FindByIds(rooms) => {
+                let rows = driver.find_by_ids(&rooms).await?;
+                Value::Text(json_array(rooms.iter().map(|room| rows.get(room))))
+            }
+            Self::Insert(row) => Value::Boolean(driver.insert(&Row::parse(row)?).await?),
+            Self::Persist(row) => Value::Boolean(driver.persist(&Row::parse(row)?).await?),
+            Self::Remove(room) => Value::Boolean(driver.remove(&room).await?),
+            Self::RemoveOf { room, process } => {
+                Value::Boolean(driver.remove_of(&room, &process).await?)
+            }
+            Self::Cleanup(process) => Value::number(driver.cleanup(&process).await?),
+            Self::Clear => {
+                driver.clear().await?;
+                Value::Null
+            }
+        })
+    }
+}
+
+/// Makes rows one JSON array, which JavaScript reads in one step; what is not there is `null`.
+fn json_array<'a>(rows: impl Iterator<Item = Option<&'a Row>>) -> Bytes {
+    let mut text = BytesMut::from(&b"["[..]);
+    for (at, row) in rows.enumerate() {
+        if at > 0 {
+            text.put_u8(b',');
+        }
+        text.put_slice(row.map_or("null", Row::json).as_bytes());
+    }
+    text.put_u8(b']');
+    text.freeze()
+}
+
+/// Reads an order as an array of `[field, 1 | -1]`.
+fn parse_sort(sort: &str) -> Result<Sort, Error> {
+    let fields: Vec<(String, i8)> = serde_json::from_str(sort).map_err(Error::NoObject)?;
+    let direction = |sign: i8| if sign > 0 { Order::Ascending } else { Order::Descending };
+    Ok(fields.iter().fold(Sort::none(), |sort, (field, sign)| sort.by(field, direction(*sign))))
+}
+
+fn error_value(error: &Error) -> Value {
+    if let Error::Asked(error) = error {
+        return call::presence_error(error);
+    }
+    Value::Error(Failure::from_text(error.to_string()))
+}

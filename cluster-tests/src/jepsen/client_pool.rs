@@ -1,0 +1,382 @@
+//! The clients of one workload, and the keys that they share.
+//!
+//! Owns: which keys are in use and when one has seen enough, the pace, and where a client goes on after an error. Does not own: the
+//! verdict. Invariant: at most ten clients use a key; a client whose operation is unknown gets a new number and a new connection.
+#![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::calls;
+use super::connection::{NodeConn, Response, words};
+use super::journal::{Journal, operation};
+use super::workload::Workload;
+use crate::check::history::{Answer, Call, Outcome as Known};
+use crate::harness::endpoint::{Endpoint, pick_other};
+use crate::harness::reply::Reply;
+use crate::harness::rng::Rng;
+
+/// How many keys of a workload are in use at a time.
+const ACTIVE_KEYS: usize = 4;
+/// How long a client waits for a reply: it differs, so that some give up during a fault and some get their reply after it.
+const REPLY_TIMEOUT: (Duration, Duration) =
+    (Duration::from_millis(1000), Duration::from_millis(4000));
+/// After so long no operation is under way: the longest has three parts, each with the longest patience.
+pub(super) const OPERATION_TIME_MAX: Duration = Duration::from_secs(15);
+/// How long a client stays away from its own node after an error there.
+const AWAY_TIME: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(3000));
+/// How far a client may be behind its pace and still catch up.
+const LAG_MAX: Duration = Duration::from_secs(3);
+
+/// A key that has seen enough.
+#[derive(Debug)]
+pub(super) struct RetiredKey {
+    pub(super) workload: Workload,
+    pub(super) key: String,
+    pub(super) pool: Arc<ClientPool>,
+}
+
+#[derive(Debug)]
+struct ActiveKey {
+    key: String,
+    operations: usize,
+    unknown: usize,
+    last_value: Option<u64>,
+}
+
+/// What the clients of a workload share.
+#[derive(Debug)]
+pub(super) struct ClientPool {
+    workload: Workload,
+    book: Arc<Journal>,
+    key_set: Mutex<KeySet>,
+    retired: mpsc::Sender<RetiredKey>,
+    /// The keys in use and those that were until lately, for subscribers.
+    published: watch::Sender<Vec<String>>,
+}
+
+#[derive(Debug, Default)]
+struct KeySet {
+    active: Vec<ActiveKey>,
+    /// Those that were in use until lately.
+    draining: Vec<String>,
+}
+
+impl ClientPool {
+    pub(super) fn new(
+        workload: Workload,
+        book: &Arc<Journal>,
+        retired: mpsc::Sender<RetiredKey>,
+    ) -> Arc<Self> {
+        let key_set: Vec<ActiveKey> =
+            (0..ACTIVE_KEYS).map(|_| ActiveKey::new(workload, book)).collect();
+        let published = watch::Sender::new(key_set.iter().map(|entry| entry.key.clone()).collect());
+        let key_set = Mutex::new(KeySet { active: key_set, draining: Vec::new() });
+        let book = Arc::clone(book);
+        Arc::new(Self { workload, book, key_set, retired, published })
+    }
+
+    /// Gives the keys in use, as they change.
+    pub(super) fn keys(&self) -> watch::Receiver<Vec<String>> {
+        self.published.subscribe()
+    }
+
+    fn publish_keys(&self, key_set: &KeySet) {
+        let active = key_set.active.iter().map(|entry| entry.key.clone());
+        self.published.send_replace(active.chain(key_set.draining.iter().cloned()).collect());
+    }
+
+    /// Shows a retired key no longer.
+    pub(super) fn unpublish(&self, key: &str) {
+        let mut key_set = self.key_set.lock().unwrap_or_else(PoisonError::into_inner);
+        key_set.draining.retain(|other| other != key);
+        self.publish_keys(&key_set);
+    }
+
+    /// Shows no keys any more.
+    pub(super) fn close(&self) {
+        self.published.send_replace(Vec::new());
+    }
+
+    /// Starts a client that is at home at the node in `home`.
+    pub(super) fn spawn_client(
+        self: &Arc<Self>,
+        home: usize,
+        endpoints: watch::Receiver<Vec<Endpoint>>,
+        interval: Duration,
+        stop: &Arc<AtomicBool>,
+        mut rng: Rng,
+    ) -> JoinHandle<()> {
+        let client = PoolClient {
+            pool: Arc::clone(self),
+            number: self.book.next_client(),
+            timeout: rng.between(REPLY_TIMEOUT.0, REPLY_TIMEOUT.1),
+            home,
+            away_until: Instant::now(),
+            avoid: None,
+            endpoints,
+            rng,
+            conn: None,
+        };
+        let stop = Arc::clone(stop);
+        tokio::spawn(client.run(interval, stop))
+    }
+
+    /// Draws the next call.
+    fn next_call(self: &Arc<Self>, rng: &mut Rng) -> (usize, String, Call) {
+        let mut key_set = self.key_set.lock().unwrap_or_else(PoisonError::into_inner);
+        let index = rng.below(key_set.active.len());
+        let mut old = None;
+        let next = key_set.active.get_mut(index).map(|entry| {
+            if entry.operations >= self.workload.operations_max()
+                || entry.unknown >= self.workload.unknown_max()
+            {
+                old = Some(std::mem::replace(entry, ActiveKey::new(self.workload, &self.book)).key);
+            }
+            entry.operations += 1;
+            let call = self.workload.random_call(rng, &self.book.values, entry.last_value);
+            (entry.key.clone(), call)
+        });
+        if let Some(key) = old {
+            key_set.draining.push(key.clone());
+            self.publish_keys(&key_set);
+            // No task receives it once the run ends; then the key counts as live.
+            let (workload, pool) = (self.workload, Arc::clone(self));
+            drop(self.retired.try_send(RetiredKey { workload, key, pool }));
+        }
+        drop(key_set);
+        let (key, call) = next.unwrap_or_else(|| (String::new(), Call::Read));
+        (index, key, call)
+    }
+
+    /// Learns from an outcome.
+    fn record_outcome(&self, index: usize, key: &str, call: &Call, outcome: &Known) {
+        let mut key_set = self.key_set.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(entry) = key_set.active.get_mut(index).filter(|entry| entry.key == key) else {
+            return;
+        };
+        match (call, outcome) {
+            (_, Known::Unknown(_)) => entry.unknown += 1,
+            (
+                Call::Write(value) | Call::WriteFor { value, .. } | Call::Add(value),
+                Known::Ok(_),
+            ) => {
+                entry.last_value = Some(*value);
+            }
+            (Call::Cas { to, .. }, Known::Ok(Answer::Yes(true))) => entry.last_value = Some(*to),
+            (Call::Delete, Known::Ok(_)) => entry.last_value = None,
+            (Call::Read, Known::Ok(Answer::Value(value))) => entry.last_value = *value,
+            (Call::Members, Known::Ok(Answer::Values(values))) => {
+                let at = entry.operations.checked_rem(values.len()).unwrap_or(0);
+                entry.last_value = values.get(at).copied().or(entry.last_value);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl ActiveKey {
+    fn new(workload: Workload, book: &Journal) -> Self {
+        Self { key: book.next_key(workload), operations: 0, unknown: 0, last_value: None }
+    }
+}
+
+/// One client.
+struct PoolClient {
+    pool: Arc<ClientPool>,
+    number: u32,
+    timeout: Duration,
+    home: usize,
+    /// Until when it goes elsewhere.
+    away_until: Instant,
+    /// The node at which it had an error.
+    avoid: Option<usize>,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
+    rng: Rng,
+    conn: Option<NodeConn>,
+}
+
+impl PoolClient {
+    async fn run(mut self, interval: Duration, stop: Arc<AtomicBool>) {
+        let first_delay = self.rng.between(Duration::ZERO, interval);
+        let mut due = Instant::now() + first_delay;
+        while !stop.load(Ordering::Relaxed) {
+            sleep_until(due).await;
+            let now = Instant::now();
+            due = (due + interval).max(now.checked_sub(LAG_MAX).unwrap_or(now));
+            self.return_home_if_due();
+            match self.conn.take() {
+                Some(conn) => self.step(conn).await,
+                None => self.connect().await,
+            }
+        }
+    }
+
+    /// Goes back to its own node when it has been away long enough.
+    fn return_home_if_due(&mut self) {
+        let is_away = self.conn.as_ref().is_some_and(|conn| conn.slot != self.home);
+        if is_away && Instant::now() > self.away_until {
+            self.conn = None;
+            self.avoid = None;
+        }
+    }
+
+    async fn connect(&mut self) {
+        let endpoints = self.endpoints.borrow().clone();
+        let is_away = Instant::now() < self.away_until;
+        let home =
+            endpoints.iter().find(|endpoint| endpoint.slot == self.home && !is_away).cloned();
+        let endpoint = home.or_else(|| pick_other(&endpoints, self.avoid, &mut self.rng));
+        let opened = match &endpoint {
+            Some(endpoint) => NodeConn::open(endpoint).await,
+            None => Err(crate::harness::failure::Failure::new("no node")),
+        };
+        match opened {
+            Ok(mut conn) => {
+                // What is published through one connection stays in order; no more is promised.
+                self.number = self.pool.book.next_client();
+                if self.pool.workload == Workload::Bound {
+                    let bind = words(&["QUORATE.BIND", "ON", "NODE"]);
+                    if !matches!(conn.call(bind, self.timeout).await, Response::Reply(_)) {
+                        return self.avoid_node(endpoint.map(|endpoint| endpoint.slot));
+                    }
+                }
+                self.conn = Some(conn);
+            }
+            Err(_) => {
+                self.avoid_node(endpoint.map(|endpoint| endpoint.slot));
+                sleep(Duration::from_millis(20)).await;
+            }
+        }
+    }
+
+    fn avoid_node(&mut self, from: Option<usize>) {
+        self.avoid = from;
+        self.away_until = Instant::now() + self.rng.between(AWAY_TIME.0, AWAY_TIME.1);
+    }
+
+    async fn step(&mut self, mut conn: NodeConn) {
+        let (index, key, call) = self.pool.next_call(&mut self.rng);
+        let book = Arc::clone(&self.pool.book);
+        let slot = conn.slot;
+        let invoked = book.now();
+        let response = perform(&mut conn, self.number, &key, &call, self.timeout).await;
+        let times = (invoked, book.now());
+        let (outcome, is_usable) = classify_response(&book, &key, &call, response);
+        let (is_unknown, is_ok) =
+            (matches!(outcome, Known::Unknown(_)), matches!(outcome, Known::Ok(_)));
+        self.pool.record_outcome(index, &key, &call, &outcome);
+        book.record_op(
+            self.pool.workload,
+            operation(self.number, slot, &key, call, times, outcome),
+        );
+        if is_unknown || !is_usable {
+            self.number = book.next_client();
+        }
+        if is_ok && is_usable {
+            self.conn = Some(conn);
+        } else {
+            self.avoid_node(Some(slot));
+        }
+    }
+}
+
+/// Says what is known of an operation, and whether its connection can be used further.
+pub(super) fn classify_response(
+    book: &Journal,
+    key: &str,
+    call: &Call,
+    response: Response,
+) -> (Known, bool) {
+    // A read has no effect, whatever became of it.
+    let unknown = |text| if call.is_read() { Known::Failed(text) } else { Known::Unknown(text) };
+    match response {
+        Response::Reply(reply) => match calls::answer(call, &reply) {
+            Some(answer) => (Known::Ok(answer), true),
+            None => {
+                let text = format!("{key} {call:?} is answered by {reply}");
+                book.record_error(text.clone());
+                (unknown(text), false)
+            }
+        },
+        Response::Refused(text) => (Known::Failed(text), true),
+        Response::Unknown { text, is_usable } => (unknown(text), is_usable),
+        Response::Unexpected(text) => {
+            book.record_error(format!("{key} {call:?} is answered by {text}"));
+            (unknown(text), false)
+        }
+    }
+}
+
+/// Does one operation.
+pub(super) async fn perform(
+    conn: &mut NodeConn,
+    client: u32,
+    key: &str,
+    call: &Call,
+    timeout: Duration,
+) -> Response {
+    match call {
+        Call::Publish { number } => {
+            let payload = format!("{client}:{number}");
+            conn.call(words(&["PUBLISH", key, &payload]), timeout).await
+        }
+        Call::Cas { from, to } => {
+            let from = from.map(|from| from.to_string()).unwrap_or_default();
+            compare_and_set(conn, key, &from, &to.to_string(), timeout).await
+        }
+        _ => match calls::request(key, call) {
+            Some(request) => conn.call(request, timeout).await,
+            None => Response::Unexpected("no request for this call".to_owned()),
+        },
+    }
+}
+
+/// Sets `key` to `to` if it holds `from`: by WATCH, GET, and MULTI, SET, EXEC in one piece.
+async fn compare_and_set(
+    conn: &mut NodeConn,
+    key: &str,
+    from: &str,
+    to: &str,
+    timeout: Duration,
+) -> Response {
+    if conn.is_embedded {
+        return conn.call(words(&["CAS", key, from, to]), timeout).await;
+    }
+    // Until EXEC is sent there is surely no effect, whatever is lost.
+    let before_exec = |response: Response| match response {
+        Response::Unknown { text, .. } => Response::Refused(format!("before EXEC: {text}")),
+        other => other,
+    };
+    match conn.pipeline(&[words(&["WATCH", key])], timeout).await {
+        Response::Reply(_) => {}
+        other => return before_exec(other),
+    }
+    let current = match conn.call(words(&["GET", key]), timeout).await {
+        Response::Reply(reply) => reply,
+        other => return before_exec(other),
+    };
+    let is_match = match &current {
+        Reply::Null => from.is_empty(),
+        other => other.bytes() == Some(from.as_bytes()),
+    };
+    if !is_match {
+        return match conn.call(words(&["UNWATCH"]), timeout).await {
+            Response::Reply(_) => Response::Reply(Reply::Integer(0)),
+            other => before_exec(other),
+        };
+    }
+    let transaction = [words(&["MULTI"]), words(&["SET", key, to]), words(&["EXEC"])];
+    match conn.pipeline(&transaction, timeout).await {
+        Response::Reply(Reply::Null) => Response::Reply(Reply::Integer(0)),
+        Response::Reply(Reply::Array(items)) if items.len() == 1 => {
+            Response::Reply(Reply::Integer(1))
+        }
+        other => other,
+    }
+}

@@ -1,0 +1,130 @@
+//! One client's connection to a node, through the Redis port or to the program with a node inside.
+//!
+//! Owns: the handshake (RESP3, password), one request after the other, and what came of it. Does not own: what is asked. Invariant: a
+//! connection on which a request stayed without its reply is never used again.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::embedded;
+use crate::harness::client::{Arrival, Client, encode};
+use crate::harness::endpoint::Endpoint;
+use crate::harness::errors::{self, Effect};
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::reply::Reply;
+
+/// How long a node may take to let a client in; one that is paused takes for ever.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A request as words.
+pub(super) type Words = Vec<Vec<u8>>;
+
+/// What came of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Response {
+    /// A reply that is no error.
+    Reply(Reply),
+    /// Surely no effect.
+    Refused(String),
+    /// The outcome is unknown. The connection may go on only after an error reply.
+    Unknown { text: String, is_usable: bool },
+    /// An error that no workload should provoke.
+    Unexpected(String),
+}
+
+/// A connection.
+#[derive(Debug)]
+pub(super) struct NodeConn {
+    client: Client,
+    /// The place of the node.
+    pub(super) slot: usize,
+    /// Whether the other end is the program with a node inside.
+    pub(super) is_embedded: bool,
+}
+
+impl NodeConn {
+    /// Connects and says hello.
+    ///
+    /// # Errors
+    /// When the node does not let it in in time.
+    pub(super) async fn open(endpoint: &Endpoint) -> Outcome<Self> {
+        let timed_out = |_| Failure::new(format!("n{} lets nobody in", endpoint.slot));
+        let client =
+            timeout(CONNECT_TIMEOUT, Client::connect(endpoint.resp)).await.map_err(timed_out)??;
+        let mut conn = Self { client, slot: endpoint.slot, is_embedded: false };
+        let mut hello: Vec<&[u8]> = vec![b"HELLO", b"3"];
+        if let Some(password) = &endpoint.password {
+            hello.extend([&b"AUTH"[..], b"default", password.as_bytes()]);
+        }
+        conn.send(&hello).await?;
+        match conn.next(CONNECT_TIMEOUT).await? {
+            Arrival::Reply(Reply::Bulk(word)) if word == embedded::GREETING.as_bytes() => {
+                conn.is_embedded = true;
+                Ok(conn)
+            }
+            Arrival::Reply(Reply::Map(_)) => Ok(conn),
+            other @ (Arrival::Reply(_) | Arrival::Closed | Arrival::Nothing) => {
+                Err(Failure::new(format!("n{} greets with {other:?}", endpoint.slot)))
+            }
+        }
+    }
+
+    /// Sends a request without waiting.
+    ///
+    /// # Errors
+    /// When the node does not take the bytes.
+    pub(super) async fn send(&mut self, words: &[&[u8]]) -> Outcome {
+        self.client.send(&encode(words)).await
+    }
+
+    /// Waits for what comes next.
+    ///
+    /// # Errors
+    /// When it is not RESP.
+    pub(super) async fn next(&mut self, max_wait: Duration) -> Outcome<Arrival> {
+        self.client.next(max_wait).await
+    }
+
+    /// Sends requests together, and gives the reply to the last one. An error reply to an earlier one counts if the last is one, too.
+    pub(super) async fn pipeline(&mut self, requests: &[Words], max_wait: Duration) -> Response {
+        let mut bytes = Vec::new();
+        for words in requests {
+            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+            bytes.extend(encode(&words));
+        }
+        let lost = |text: String| Response::Unknown { text, is_usable: false };
+        if let Err(failure) = self.client.send(&bytes).await {
+            return lost(failure.to_string());
+        }
+        let mut last = lost("nothing was asked".to_owned());
+        for _ in requests {
+            last = match self.client.next(max_wait).await {
+                Ok(Arrival::Reply(reply)) => classify_reply(reply),
+                Ok(Arrival::Closed) => return lost("the connection ended".to_owned()),
+                Ok(Arrival::Nothing) => return lost(format!("no reply within {max_wait:?}")),
+                Err(failure) => return lost(failure.to_string()),
+            };
+        }
+        last
+    }
+
+    /// Sends one request and waits for what comes of it.
+    pub(super) async fn call(&mut self, words: Words, max_wait: Duration) -> Response {
+        self.pipeline(&[words], max_wait).await
+    }
+}
+
+fn classify_reply(reply: Reply) -> Response {
+    let Some(text) = reply.error_text() else { return Response::Reply(reply) };
+    match errors::effect(&text) {
+        Effect::None => Response::Refused(text),
+        Effect::Unknown => Response::Unknown { text, is_usable: true },
+        Effect::Unexpected => Response::Unexpected(text),
+    }
+}
+
+/// Makes a request of texts.
+pub(super) fn words(texts: &[&str]) -> Words {
+    texts.iter().map(|text| text.as_bytes().to_vec()).collect()
+}

@@ -1,0 +1,126 @@
+//! Nodes that come and go while rounds are done.
+//!
+//! Owns: the schedule of joins, planned leaves and kills. Does not own: the rounds. Invariant: a voter is killed only when others
+//! had time to vote in the place of the one before, so that what is shown is the messages and not a lost majority.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::run_state::RunState;
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::figures;
+use crate::harness::process::Group;
+use crate::harness::rng::Rng;
+
+/// The configuration that lets votes move soon.
+pub(super) const CONFIG: &str = "[cluster]\nvoter_replace_after = \"3s\"\n";
+/// Between two events.
+const EVENT_INTERVAL: (Duration, Duration) =
+    (Duration::from_millis(700), Duration::from_millis(2_500));
+/// Between two kills of voters.
+const VOTER_KILL_INTERVAL: Duration = Duration::from_secs(9);
+/// By when one must have joined and one been killed.
+const COVERAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How many nodes more or fewer than at first there may be.
+const SIZE_SLACK: usize = 2;
+
+/// What was done to the fleet.
+#[derive(Debug, Default)]
+pub(super) struct FleetEvents {
+    pub(super) joins: usize,
+    pub(super) leaves: usize,
+    pub(super) kills: usize,
+    /// The ids of nodes that were killed or have left.
+    pub(super) gone: BTreeSet<String>,
+}
+
+impl FleetEvents {
+    /// Tells whether one has joined and one was killed.
+    const fn has_join_and_kill(&self) -> bool {
+        self.joins > 0 && self.kills > 0
+    }
+
+    fn coverage_failure(&self) -> Failure {
+        let Self { joins, kills, .. } = self;
+        let seconds = COVERAGE_TIMEOUT.as_secs();
+        Failure::new(format!("{joins} joined and {kills} were killed in {seconds} s"))
+    }
+}
+
+/// Lets nodes come and go until the board says that all is over; they number about `nodes`. The rounds are not wanted any more when
+/// one has joined, one was killed, and a pause has gone by.
+///
+/// # Errors
+/// When that has not happened by a deadline, or a node does what it should not.
+pub(super) async fn run(
+    group: &mut Group,
+    nodes: usize,
+    state: &RunState,
+    mut rng: Rng,
+) -> Outcome<FleetEvents> {
+    let mut events = FleetEvents::default();
+    let start = Instant::now();
+    let mut next_slot = nodes + 1;
+    let mut next_voter = Instant::now() + VOTER_KILL_INTERVAL / 3;
+    while !state.is_over() {
+        sleep(rng.between(EVENT_INTERVAL.0, EVENT_INTERVAL.1)).await;
+        group.ensure_running()?;
+        if events.has_join_and_kill() {
+            state.end_extension();
+        } else if start.elapsed() > COVERAGE_TIMEOUT {
+            return Err(events.coverage_failure());
+        }
+        let live = group.slots().len();
+        let view = group.view().await;
+        let voters: Vec<String> =
+            view.leader().map(|leader| leader.voters.clone()).unwrap_or_default();
+        let open = group.open();
+        let non_voting: Vec<usize> =
+            open.iter().filter(|node| !voters.contains(&node.id)).map(|node| node.slot).collect();
+        let voting: Vec<usize> =
+            open.iter().map(|node| node.slot).filter(|slot| !non_voting.contains(slot)).collect();
+        let is_voter_due = Instant::now() > next_voter && live > 3 && voters.len() == 3;
+        // One joins, one is killed, and then chance decides: a short run has seen both.
+        let wants_growth = live <= nodes.saturating_sub(SIZE_SLACK) || rng.below(2) == 0;
+        let grow = live < nodes + SIZE_SLACK
+            && if events.has_join_and_kill() { wants_growth } else { events.joins == 0 };
+        let text = if grow {
+            // Now and then two at once, who must find each other, too.
+            let count = 1 + usize::from(rng.below(3) == 0);
+            let slots: Vec<usize> = (next_slot..next_slot + count).collect();
+            next_slot += count;
+            group.start(&slots).await?;
+            events.joins += count;
+            format!("started {slots:?}")
+        } else if live <= 3 {
+            continue;
+        } else {
+            let candidates = if is_voter_due { voting } else { non_voting };
+            let Some(slot) = rng.pick(&candidates) else { continue };
+            events
+                .gone
+                .extend(open.iter().find(|node| node.slot == slot).map(|node| node.id.clone()));
+            if is_voter_due {
+                next_voter = Instant::now() + VOTER_KILL_INTERVAL;
+            }
+            let role = if is_voter_due { " (a voter)" } else { "" };
+            if events.kills == 0 || rng.below(3) > 0 {
+                group.kill(slot).await?;
+                events.kills += 1;
+                format!("killed n{slot}{role}")
+            } else {
+                group.leave(&[slot]).await?;
+                events.leaves += 1;
+                format!("n{slot} left{role}")
+            }
+        };
+        figures::note(format!(
+            "{:6.1} s  {:2} live  {text}",
+            start.elapsed().as_secs_f64(),
+            group.slots().len()
+        ));
+    }
+    Ok(events)
+}

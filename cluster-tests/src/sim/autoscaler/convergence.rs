@@ -1,0 +1,209 @@
+//! The end of a fleet's run: within 30 s all living nodes are one cluster, with all bound state and all keys.
+//!
+//! Owns the cases in which the default must wait, and the operator who ends such a wait. Invariant: a wait is allowed only by the true
+//! fate of machines. `lost_majority = continue` allows none, and neither does a fleet that was only scaled.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use quorate::command::{Operation, Reply, Request};
+use quorate::ids::{FormationId, NodeId};
+use quorate::node::{Consistency, Status};
+
+use super::players::{Marker, ROOMS};
+use crate::check::history::Call;
+use crate::sim::clients::perform::command;
+use crate::sim::fault::Kind;
+use crate::sim::invariants::NodeState;
+use crate::sim::settle::{describe_nodes, unsettled_reason};
+use crate::sim::world::World;
+
+/// How long a fleet may take to be one cluster, once the name is right.
+const MERGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long keys may take to be carried over after that.
+const CARRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// For how long a node may be the only one that has keys which it carries over.
+const SOLE_COPY_WINDOW: Duration = Duration::from_secs(1);
+/// A link notices within this time that it is broken.
+const STABLE_PERIOD: Duration = Duration::from_millis(1_600);
+
+/// Why the default must wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum WaitReason {
+    /// The majority is gone, and so is the machine of a voter. Nothing proves that voter dead.
+    VoterUnproven,
+    /// The majority is proven dead, but the machine of a node with a session is gone.
+    SessionUnproven,
+    /// The majority has gone to another cluster, which waits itself.
+    MajorityLeft,
+}
+
+/// Waits until the fleet is one cluster. Where it must wait, an operator recovers it.
+pub(in crate::sim) fn wait_for_one_cluster(world: &mut World) {
+    // The last machines start now, and the name shows them later.
+    world.run_until(world.now + Duration::from_millis(300), |_| false);
+    let start = world.now.max(world.fleet.dns.settled_at);
+    if !await_converged(world, start) {
+        let Some((wait, best)) = must_wait(world) else { return report_divergence(world) };
+        world.count(&format!("waits: {wait:?}"));
+        let reason = world.hosts[best].status().and_then(|status| status.node.reason);
+        if !reason.as_ref().is_some_and(|reason| reason.contains("quorate recover")) {
+            world.report(format!("n{best} waits, and names no remedy: {reason:?}"));
+        }
+        world.log(format!("the fleet must wait ({wait:?}); an operator recovers n{best}"));
+        world.hosts[best].spawn(|node| async move { drop(node.recover().await) });
+        if !await_converged(world, world.now) {
+            return report_divergence(world);
+        }
+    }
+    if was_only_scaled(world) && !world.fleet.monitor.never_split() {
+        world.report("the fleet was only scaled, and has split or lost writes");
+    }
+    check_markers(world);
+    await_stable(world);
+}
+
+/// Waits until the votes and the lead have stopped moving, and each link that a cut has broken is dialled again. A write may be slow
+/// during a hand-over, and a broken link loses messages and says so. The last checks allow neither.
+fn await_stable(world: &mut World) {
+    let is_idle = |(_, status): &(usize, Status)| {
+        status.manager.as_ref().is_none_or(|manager| manager.decision.starts_with("nothing"))
+    };
+    let mut since = world.now;
+    let is_stable = |world: &mut World| {
+        if !world.is_tick_of(Duration::from_millis(200)) {
+            return false;
+        }
+        if unsettled_reason(world).is_some() || !world.statuses().iter().all(is_idle) {
+            since = world.now;
+        }
+        world.now >= since + STABLE_PERIOD
+    };
+    if world.findings().is_empty() && !world.run_until(world.now + MERGE_TIMEOUT, is_stable) {
+        let nodes = describe_nodes(world);
+        world.report(format!("the votes still move after {MERGE_TIMEOUT:?}: {nodes}"));
+    }
+}
+
+fn await_converged(world: &mut World, start: Duration) -> bool {
+    let is_done = |world: &mut World| {
+        world.is_tick_of(Duration::from_millis(200)) && divergence(world).is_none()
+    };
+    let has_converged = world.run_until(start + MERGE_TIMEOUT, is_done);
+    if has_converged {
+        world.log(format!("one cluster after {:?}", world.now.saturating_sub(start)));
+    }
+    has_converged
+}
+
+fn report_divergence(world: &mut World) {
+    let (reason, nodes) = (divergence(world).unwrap_or_default(), describe_nodes(world));
+    world.report(format!("not one cluster within {MERGE_TIMEOUT:?}: {reason}; {nodes}"));
+}
+
+/// Why the fleet is not one cluster with the rooms of its living processes; none if it is.
+fn divergence(world: &World) -> Option<String> {
+    unsettled_reason(world).or_else(|| {
+        let nodes = world.hosts.iter().filter_map(|host| Some((host.number, host.node()?)));
+        let mut living: Vec<_> = nodes.clone().map(|(_, node)| node.id().to_string()).collect();
+        living.sort();
+        nodes.into_iter().find_map(|(number, node)| {
+            let mut owners: Vec<_> =
+                node.owners_of_elements(0, ROOMS.as_bytes()).into_values().collect();
+            owners.sort();
+            (owners != living).then(|| format!("n{number} has the rooms of {owners:?}"))
+        })
+    })
+}
+
+fn was_only_scaled(world: &World) -> bool {
+    let scaling = [Kind::ScaleUp, Kind::ScaleDown].map(|kind| kind.to_string());
+    world.installed.keys().all(|kind| scaling.contains(kind))
+}
+
+/// Tells why no cluster of the living nodes can go on, and which host an operator would recover.
+fn must_wait(world: &World) -> Option<(WaitReason, usize)> {
+    if world.plan().continues || was_only_scaled(world) {
+        return None;
+    }
+    let mut clusters: BTreeMap<FormationId, Vec<(usize, NodeId, NodeState<'_>)>> = BTreeMap::new();
+    for host in &world.hosts {
+        let Some(node) = host.node().map(quorate::Node::id) else { continue };
+        if let Some(state) = world.invariants.node_state(node) {
+            clusters.entry(state.formation).or_default().push((host.number, node, state));
+        }
+    }
+    let waits = clusters.values().map(|members| {
+        let (number, _, best) = members.iter().max_by_key(|(.., state)| state.last)?;
+        let live = members.iter().map(|(_, node, _)| *node).collect();
+        Some((wait_reason(world, best, &live)?, *number))
+    });
+    let waits: Vec<_> = waits.collect::<Option<_>>()?;
+    waits.into_iter().min().filter(|(wait, _)| *wait != WaitReason::MajorityLeft)
+}
+
+/// Why a cluster must wait, by its longest log. `here` are its living nodes.
+fn wait_reason(world: &World, best: &NodeState<'_>, live: &BTreeSet<NodeId>) -> Option<WaitReason> {
+    // A machine that is on has a process at each port, which proves the end of those before it.
+    let is_unproven = |node: &NodeId| {
+        let Some(process) = world.fleet.monitor.processes.get(node) else { return false };
+        let machine = &world.fleet.machines[process.machine];
+        !machine.is_on || machine.generation != process.generation
+    };
+    let has_left = |node: &NodeId| {
+        !live.contains(node) && world.states.iter().any(|state| state.id == Some(*node))
+    };
+    let has_majority = |set: &BTreeSet<NodeId>| set.intersection(live).count() > set.len() / 2;
+    let mut voters = best.voters.iter().flatten();
+    if best.voters.iter().all(has_majority) {
+        None
+    } else if voters.clone().any(is_unproven) {
+        Some(WaitReason::VoterUnproven)
+    } else if best.sessions.iter().any(is_unproven) {
+        Some(WaitReason::SessionUnproven)
+    } else {
+        voters.any(has_left).then_some(WaitReason::MajorityLeft)
+    }
+}
+
+/// Finds keys that are gone though their writer lives. No other process wrote them, so they cannot conflict.
+fn check_markers(world: &mut World) {
+    let mut markers = world.fleet.markers.lock().clone();
+    markers.retain(|marker| must_survive(world, marker));
+    let until = world.now + CARRY_TIMEOUT;
+    let Some(number) = world.hosts.iter().position(|host| host.is_alive()) else { return };
+    while !markers.is_empty() && world.now < until {
+        let reads = markers.iter().filter_map(|marker| command(&marker.key, &Call::Read));
+        let reads: Vec<_> = reads.map(|read| Request::One(Operation::new(0, read))).collect();
+        let replies = Arc::new(OnceLock::new());
+        let result = Arc::clone(&replies);
+        world.hosts[number].spawn(move |node| async move {
+            let read = node.read(&reads, Consistency::Local).await.unwrap_or_default();
+            result.get_or_init(|| read);
+        });
+        world.run_until(world.now + Duration::from_millis(200), |_| false);
+        let mut replies = replies.get().into_iter().flatten();
+        markers.retain(|_| !matches!(replies.next(), Some(Reply::Bulk(_))));
+    }
+    if let Some(Marker { key, at, .. }) = markers.first() {
+        let count = markers.len();
+        world.report(format!("{count} keys of living processes are lost, such as {key} of {at:?}"));
+    }
+}
+
+/// A key may be lost with its writer. It may also be lost when a process ends after its writer has gone to another history, because
+/// that process may have been the one that carried it.
+fn must_survive(world: &World, marker: &Marker) -> bool {
+    let monitor = &world.fleet.monitor;
+    let is_alive = |node: &NodeId| world.states.iter().any(|state| state.id == Some(*node));
+    let moved = monitor.moves.iter().find(|(node, at)| *node == marker.writer && *at > marker.at);
+    let ends = monitor
+        .processes
+        .iter()
+        .filter(|(node, _)| !is_alive(node))
+        .map(|(_, process)| process.last_seen);
+    let is_excused =
+        moved.zip(ends.max()).is_some_and(|((_, at), end)| end + SOLE_COPY_WINDOW > *at);
+    is_alive(&marker.writer) && !is_excused
+}

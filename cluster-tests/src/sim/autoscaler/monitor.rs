@@ -1,0 +1,200 @@
+//! What the world notes about a fleet while it runs: who founds a cluster, and when all nodes have one history.
+//!
+//! Owns the judgement of each founding, and which operations must be linearizable. Invariant: it judges by the true cuts and the
+//! witnesses, never by what a node believes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate::ids::{FormationId, NodeId};
+
+use crate::check::history::{Line, Nanos, Outcome};
+use crate::sim::host::Host;
+use crate::sim::world::World;
+
+/// A node finds a seed that it could reach for so long: it resolves the name, dials and gossips.
+const DISCOVERY_TIME: Duration = Duration::from_secs(3);
+/// A node that has run for less has not waited out a silent seed.
+const SILENT_SEED_WAIT: Duration = Duration::from_millis(4_900);
+
+/// One process.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ProcessInfo {
+    pub(super) machine: usize,
+    pub(super) generation: u8,
+    started: Duration,
+    /// Since when the name gives its address.
+    in_dns_since: Option<Duration>,
+    /// When it was last seen to run.
+    pub(super) last_seen: Duration,
+    /// The history that it had last.
+    history: Option<FormationId>,
+}
+
+/// What was noted.
+#[derive(Debug, Default)]
+pub(super) struct Monitor {
+    pub(super) processes: BTreeMap<NodeId, ProcessInfo>,
+    /// When datagrams between two hosts were last lost or left unread.
+    last_cut: BTreeMap<(usize, usize), Duration>,
+    formations: BTreeSet<FormationId>,
+    /// The times in which all nodes that had a state had one history.
+    periods: Vec<(Nanos, Nanos)>,
+    /// That history, while they have.
+    common: Option<FormationId>,
+    /// When a node went from one history to another.
+    pub(super) moves: Vec<(NodeId, Duration)>,
+}
+
+impl Monitor {
+    /// Tells whether the fleet has only ever had one history.
+    pub(super) fn never_split(&self) -> bool {
+        self.periods.len() <= 1 && self.moves.is_empty()
+    }
+}
+
+impl World {
+    /// Looks at a fleet, every few steps.
+    pub(in crate::sim) fn monitor_fleet(&mut self) {
+        if self.setup.fleet.is_none() {
+            return;
+        }
+        self.refresh_dns();
+        for (from, to) in self.active_cuts() {
+            self.fleet.monitor.last_cut.insert((from.min(to), from.max(to)), self.now);
+        }
+        let mut histories = BTreeSet::new();
+        for number in 0..self.hosts.len() {
+            histories.extend(self.monitor_process(number));
+        }
+        let common = histories.first().copied().filter(|_| histories.len() == 1);
+        let monitor = &mut self.fleet.monitor;
+        let before = std::mem::replace(&mut monitor.common, common);
+        if before == common {
+            return;
+        }
+        let now = self.ctx.stamp();
+        if let Some((_, end)) = monitor.periods.last_mut().filter(|_| before.is_some()) {
+            // The change came since the last look.
+            *end = now.saturating_sub(20_000_000);
+        }
+        if common.is_some() {
+            monitor.periods.push((now, Nanos::MAX));
+            self.ctx.renew_keys();
+        }
+    }
+
+    /// Gives the history of a process, if it has one.
+    fn monitor_process(&mut self, number: usize) -> Option<FormationId> {
+        let (host, now, machine) = (&self.hosts[number], self.now, self.machine_of(number));
+        let node = host.node()?.id();
+        let is_in_dns = self.fleet.dns.answer().contains(&host.address) && !host.is_paused();
+        let generation = self.fleet.machines[machine].generation;
+        let new_info = ProcessInfo {
+            machine,
+            generation,
+            started: now,
+            in_dns_since: None,
+            last_seen: now,
+            history: None,
+        };
+        let info = self.fleet.monitor.processes.entry(node).or_insert(new_info);
+        (info.in_dns_since, info.last_seen) =
+            (info.in_dns_since.or(Some(now)).filter(|_| is_in_dns), now);
+        let state = self.invariants.node_state(node)?;
+        let (formation, history) = (state.formation, state.history);
+        if info.history.replace(history).is_some_and(|before| before != history) {
+            self.fleet.monitor.moves.push((node, now));
+            self.count("nodes that went to another history");
+        }
+        let known = &mut self.fleet.monitor.formations;
+        let is_founded = known.iter().all(|it| it.lineage != formation.lineage);
+        let is_successor = known.iter().any(|it| formation.succeeds(*it));
+        if known.insert(formation) {
+            let event = match (is_founded, is_successor) {
+                (true, _) => "clusters founded",
+                (false, true) => "epochs begun",
+                (false, false) => "branches begun",
+            };
+            self.log(format!("{event}: {formation} by n{number}"));
+            self.count(event);
+            if is_founded {
+                self.check_bootstrap(number, node, formation);
+            } else {
+                self.check_recovery(number, node, formation);
+            }
+        }
+        Some(history)
+    }
+
+    /// Finds a cluster that was founded beside a member of another one, at an address that the name gave.
+    fn check_bootstrap(&mut self, number: usize, founder: NodeId, formation: FormationId) {
+        let (monitor, now) = (&self.fleet.monitor, self.now);
+        let Some(started) = monitor.processes.get(&founder).map(|info| info.started) else {
+            return;
+        };
+        let was_in_reach = |host: &&Host| {
+            let Some(node) = host.node().map(quorate::Node::id) else { return false };
+            let state = self.invariants.node_state(node).filter(|_| !host.view().is_ending);
+            let listed = monitor.processes.get(&node).and_then(|info| info.in_dns_since);
+            let Some((state, listed)) = state.zip(listed) else { return false };
+            let pair = (number.min(host.number), number.max(host.number));
+            let reachable_since = monitor.last_cut.get(&pair).map_or(listed, |at| listed.max(*at));
+            let is_early =
+                now < started + SILENT_SEED_WAIT && listed + Duration::from_secs(1) < now;
+            state.formation.lineage != formation.lineage
+                && (reachable_since + DISCOVERY_TIME < now || is_early && listed <= started)
+        };
+        if let Some(other) = self.hosts.iter().find(was_in_reach).map(|host| host.number) {
+            self.report(format!("founding: n{number} founded {formation} beside that of n{other}"));
+        }
+    }
+
+    /// Finds survivors that went on by default while a majority of their voters lived. One of two processes of a machine may.
+    fn check_recovery(&mut self, number: usize, founder: NodeId, formation: FormationId) {
+        let Some((before, voters)) = self.invariants.origin(formation) else { return };
+        let voters = voters.to_vec();
+        self.count("recoveries judged");
+        let is_live_member = |voter: &&NodeId| {
+            let is_alive = self.states.iter().any(|seat| seat.id == Some(**voter));
+            let is_in =
+                self.invariants.node_state(**voter).is_some_and(|it| it.formation == before);
+            is_alive && is_in || **voter == founder
+        };
+        let has_majority =
+            |set: &BTreeSet<NodeId>| set.iter().filter(is_live_member).count() > set.len() / 2;
+        let is_local = |voter: &NodeId| {
+            let info = self.fleet.monitor.processes.get(voter);
+            info.is_some_and(|info| info.machine == self.machine_of(number))
+        };
+        let is_pair = voters.iter().all(|set| set.len() <= 2 && set.iter().all(is_local));
+        if !self.plan().continues && !is_pair && voters.iter().all(has_majority) {
+            self.report(format!(
+                "proof: n{number} began {formation} while most of {voters:?} live"
+            ));
+        }
+    }
+
+    /// The operations that must be linearizable: those on keys that were first used while the fleet had one history, until it had not.
+    pub(in crate::sim) fn guaranteed_ops(&self, lines: &[Line]) -> Vec<Line> {
+        let operations = lines.iter().filter_map(|line| match line {
+            Line::Operation(operation) => Some(operation),
+            _ => None,
+        });
+        let mut first: BTreeMap<&str, Nanos> = BTreeMap::new();
+        for operation in operations.clone() {
+            let at = first.entry(&operation.key).or_insert(operation.invoked);
+            *at = operation.invoked.min(*at);
+        }
+        let guaranteed = operations.filter_map(|operation| {
+            let (first, periods) = (first.get(&*operation.key)?, &self.fleet.monitor.periods);
+            let (_, end) = periods.iter().find(|(from, to)| (from..to).contains(&first))?;
+            let mut operation = Some(operation.clone()).filter(|it| it.invoked < *end)?;
+            if operation.returned >= *end {
+                operation.outcome = Outcome::Unknown("the fleet has split since".to_owned());
+            }
+            Some(Line::Operation(operation))
+        });
+        guaranteed.collect()
+    }
+}

@@ -1,0 +1,544 @@
+//! The loop of one connection: read, decode, run in order, reply, wait.
+//!
+//! Owns the order and the back pressure. Invariants: replies come in the order of the requests; a
+//! push comes between replies, after those of earlier requests; the output for a client is bounded.
+//!
+//! ```text
+//! bytes → requests → [keyspace commands: one batch] → node → replies → bytes
+//!                    [port commands: alone, after the batch before them]
+//! subscriber → pushes ────────────────────────────────────────↑
+//! ```
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::admit::{Route, parse};
+use super::batch::{BulkReadLimit, CommandBatch, ReceiverCounts, ReplySlot, ReplySource};
+use super::commands::{Handler, PortCommand};
+use super::connection::{Connection, ReplyMode};
+use super::pop_delivery::PendingPop;
+use super::recheck::RawRequest;
+use super::slow_log::CommandExcerpt;
+use super::transaction::QueuedCommand;
+use super::wire::Wire;
+use super::{reply, restore};
+use crate::bridge::RawCommand;
+use crate::command::key::key_before_payload;
+use crate::command::table::Spec;
+use crate::command::{Command, Error, Operation, Reply};
+use crate::consensus::KnownUsers;
+use crate::node;
+use crate::pubsub::{Draft, Error as ListenError, Kind};
+use crate::resp::ProtocolError;
+
+/// From how many waiting bytes on a client is not read from until it has taken some.
+pub(super) const OUTPUT_HIGH_WATER: usize = 1024 * 1024;
+
+/// How many words of a request count as one unit of work.
+const WORDS_PER_UNIT: usize = 8;
+
+/// From how many words on a request is made a command beside the tasks that serve others.
+const OFFLOAD_WORDS_MIN: usize = 8 * 1024;
+
+/// How many messages are put into the queues of subscribers at once.
+const DELIVERIES_PER_CHUNK: usize = 16 * 1024;
+
+/// Why a connection ends.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CloseReason {
+    #[error("the client went away")]
+    Disconnected,
+    #[error("the client went away without having read everything")]
+    Reset,
+    #[error("the client quit")]
+    Quit,
+    #[error("ended by CLIENT KILL or by the server's end")]
+    Killed,
+    #[error("its user was removed, or may no longer get what it listened to")]
+    Revoked,
+    #[error("it caches, and waited for a command while the node had lost the leader")]
+    LeaderLost,
+    #[error("silent for longer than resp.timeout_idle of {0:?}")]
+    Idle(Duration),
+    #[error("read no reply for longer than resp.timeout_write of {0:?}")]
+    Stalled(Duration),
+    #[error("{0}: see resp.output_pubsub_hard_max and resp.output_pubsub_soft_max")]
+    Backlog(ListenError),
+    #[error(transparent)]
+    Listen(ListenError),
+    #[error(transparent)]
+    Protocol(#[from] ProtocolError),
+    #[error(transparent)]
+    Io(io::Error),
+}
+
+impl From<ListenError> for CloseReason {
+    fn from(error: ListenError) -> Self {
+        let is_overflow = matches!(error, ListenError::Overflow { .. });
+        if is_overflow { Self::Backlog(error) } else { Self::Listen(error) }
+    }
+}
+
+/// One connection at work.
+pub(super) struct Driver {
+    pub(super) wire: Wire,
+    pub(super) connection: Connection,
+    pub(super) batch: CommandBatch,
+    bulk_limit: BulkReadLimit,
+    pub(super) last_command: &'static str,
+    /// Whether the node has been in sync with its cluster.
+    is_in_sync: bool,
+    /// How many got the last message that it published; a guess before the first.
+    fan_out: usize,
+    /// The first command that waits for the node.
+    pub(super) first_command: CommandExcerpt,
+    /// What the client took off a list last and has not confirmed.
+    pub(super) pending_pop: Option<PendingPop>,
+    /// Wakes it when the users change.
+    pub(super) users: watch::Receiver<KnownUsers>,
+}
+
+impl Driver {
+    pub(super) fn new(mut wire: Wire, connection: Connection) -> Self {
+        wire.set_authenticated(connection.is_authenticated);
+        let mut users = connection.shared.backend.users();
+        // They may have changed since the connection looked.
+        users.mark_changed();
+        Self {
+            wire,
+            users,
+            connection,
+            batch: CommandBatch::default(),
+            bulk_limit: BulkReadLimit::default(),
+            last_command: "NULL",
+            is_in_sync: false,
+            fan_out: 256,
+            first_command: CommandExcerpt::default(),
+            pending_pop: None,
+        }
+    }
+
+    /// Serves the client until the connection ends. Gives its socket back: who sees it closed may rely on the end of all that the
+    /// connection had.
+    pub(super) async fn run(mut self) -> (CloseReason, Wire) {
+        let reason = loop {
+            if let Err(reason) = self.serve().await {
+                break reason;
+            }
+        };
+        self.connection.unsubscribe_all().await;
+        let out = std::mem::take(&mut self.connection.out);
+        out.discard(&mut self.connection.budget).await;
+        let wire = self.finish(&reason).await;
+        (reason, wire)
+    }
+
+    async fn serve(&mut self) -> Result<(), CloseReason> {
+        match self.connection.tracking.as_ref().map(|it| it.inbox()) {
+            Some(inbox) => Box::pin(self.process_tracked(inbox)).await?,
+            None => self.process().await?,
+        }
+        self.write().await?;
+        self.connection.redirect_invalidations();
+        self.pump(false).await
+    }
+
+    /// Runs all requests that are here. Messages that came before them are written first: a client may take any reply as the sign
+    /// that it has all that was published before its request.
+    pub(super) async fn process(&mut self) -> Result<(), CloseReason> {
+        self.push_pending()?;
+        loop {
+            match self.wire.decode() {
+                Ok(Some(words)) => {
+                    self.connection.budget.spend(words.len().div_ceil(WORDS_PER_UNIT)).await;
+                    self.dispatch(words).await?;
+                    if self.connection.tracking.as_ref().is_some_and(|it| it.has_untracked()) {
+                        Box::pin(self.invalidate_untracked()).await?;
+                    }
+                }
+                Ok(None) => return self.flush().await,
+                Err(error) => return self.refuse(error).await,
+            }
+            if self.connection.is_closing {
+                return self.close(CloseReason::Quit).await;
+            }
+        }
+    }
+
+    async fn refuse(&mut self, error: ProtocolError) -> Result<(), CloseReason> {
+        self.flush().await?;
+        if error.is_silent() {
+            return Err(error.into());
+        }
+        self.connection.command = "";
+        self.connection.error(&error.to_string());
+        self.close(error.into()).await
+    }
+
+    /// Lets the client have what waits for it, and ends.
+    async fn close(&mut self, reason: CloseReason) -> Result<(), CloseReason> {
+        self.flush().await?;
+        self.drain().await?;
+        Err(reason)
+    }
+
+    async fn dispatch(&mut self, words: Vec<Bytes>) -> Result<(), CloseReason> {
+        self.confirm_by_request()?;
+        self.refresh_user();
+        if self.must_await_users(&words) {
+            Box::pin(self.await_users(&words)).await?;
+        }
+        if self.connection.login.is_revoked {
+            return Ok(());
+        }
+        let connection = &mut self.connection;
+        let is_silent = connection.begin_command();
+        let route = match connection.admit(&words) {
+            Ok(route) => route,
+            Err(text) => {
+                self.count_rejected(&words);
+                self.connection.budget.discard(words).await;
+                return self.queue_reply(ReplySource::Error(text), is_silent).await;
+            }
+        };
+        let version = self.connection.login.version();
+        self.count_call(route.name());
+        if self.connection.shared.pause.deadline(true).is_some() {
+            Box::pin(self.await_pause(route)).await?;
+        }
+        self.feed_monitors(route, &words);
+        if self.connection.tracking.is_some() {
+            Box::pin(self.record_reads(route, &words)).await?;
+        }
+        let connection = &mut self.connection;
+        let is_queued = connection.should_queue(route);
+        if connection.proxy.is_some()
+            && !is_queued
+            && Box::pin(self.forward(route.name(), &words, is_silent)).await?
+        {
+            return Ok(());
+        }
+        let bytes = words.iter().map(Bytes::len).fold(0, usize::saturating_add);
+        match route {
+            Route::Keyspace(spec) => {
+                self.dispatch_keyspace(spec, RawRequest { words, version }, bytes, is_silent).await
+            }
+            Route::Port(row) if is_queued => {
+                self.connection.keep_if_queued(RawRequest { words: words.clone(), version });
+                self.queue(QueuedCommand::Port(row, words), bytes, is_silent).await
+            }
+            Route::Port(PortCommand { run: Handler::Publish(kind), .. }) => {
+                self.publish(*kind, words, is_silent).await
+            }
+            Route::Port(PortCommand { run: Handler::Request, .. }) => {
+                self.send_request(&words, is_silent).await
+            }
+            Route::Port(PortCommand { name: "wait", .. }) => {
+                Box::pin(self.await_copies(&words, is_silent)).await
+            }
+            Route::Port(row) if self.connection.expects_rdb(row) => {
+                Box::pin(self.send_file()).await
+            }
+            Route::Port(row) => {
+                self.run_in_port(row, &words, is_silent).await?;
+                self.connection.budget.discard(words).await;
+                Ok(())
+            }
+        }
+    }
+
+    async fn dispatch_keyspace(
+        &mut self,
+        spec: &'static Spec,
+        RawRequest { words, version }: RawRequest,
+        bytes: usize,
+        is_silent: bool,
+    ) -> Result<(), CloseReason> {
+        let is_queued = self.connection.should_queue(Route::Keyspace(spec));
+        if self.batch.requests.is_empty() && !is_queued {
+            self.first_command.set(&words);
+        }
+        let verbatim = self.connection.verbatim(&words);
+        let (key, (parsed, words)) = (key_before_payload(&words), parse_owned(spec, words).await);
+        let admitted = self.connection.keep_if_queued(RawRequest { words, version });
+        if let (Some(key), Err(error)) = (key, &parsed) {
+            return self
+                .refuse_restore(key, error.clone(), (admitted, verbatim), bytes, is_silent)
+                .await;
+        }
+        if is_queued {
+            let queued = parsed
+                .map_or_else(QueuedCommand::Refused, |it| QueuedCommand::Command(it, verbatim));
+            return self.queue(queued, bytes, is_silent).await;
+        }
+        self.add_to_batch(spec.name, parsed, (admitted, verbatim), bytes, is_silent).await
+    }
+
+    async fn queue(
+        &mut self,
+        queued: QueuedCommand,
+        bytes: usize,
+        is_silent: bool,
+    ) -> Result<(), CloseReason> {
+        let queued = self.connection.queue(queued, bytes);
+        self.queue_reply(
+            queued.map_or_else(ReplySource::Error, |()| ReplySource::Queued),
+            is_silent,
+        )
+        .await
+    }
+
+    async fn refuse_restore(
+        &mut self,
+        key: Bytes,
+        error: Error,
+        (admitted, verbatim): (RawRequest, Option<RawCommand>),
+        bytes: usize,
+        is_silent: bool,
+    ) -> Result<(), CloseReason> {
+        if self.connection.transaction.is_some() {
+            return self
+                .queue(QueuedCommand::Restore(key, error, verbatim), bytes, is_silent)
+                .await;
+        }
+        let probe = Operation::new(self.connection.database, restore::probe(key));
+        self.batch.verbatim.extend(verbatim);
+        self.batch.admitted.push(admitted);
+        self.batch.push_restore(probe, error, bytes, is_silent);
+        self.flush_if_full().await
+    }
+
+    async fn add_to_batch(
+        &mut self,
+        name: &str,
+        parsed: Result<Command, Error>,
+        (admitted, verbatim): (RawRequest, Option<RawCommand>),
+        bytes: usize,
+        is_silent: bool,
+    ) -> Result<(), CloseReason> {
+        let database = self.connection.database;
+        let parsed = parsed.and_then(|command| self.connection.binder.operation(database, command));
+        let operation = match parsed {
+            Ok(operation) => operation,
+            Err(error) => {
+                return self.queue_reply(ReplySource::Error(error.to_string()), is_silent).await;
+            }
+        };
+        // Messages of the script take another way, and must not overtake those before it.
+        if !self.batch.drafts.is_empty() && matches!(operation.command, Command::Script(_)) {
+            self.flush().await?;
+        }
+        if operation.command.is_blocking() {
+            return Box::pin(self.block(operation, admitted.words, verbatim, is_silent)).await;
+        }
+        self.batch.verbatim.extend(verbatim);
+        self.batch.admitted.push(admitted);
+        self.batch.push_operation(name, operation, bytes, is_silent);
+        self.flush_if_full().await
+    }
+
+    async fn queue_reply(
+        &mut self,
+        queue_reply: ReplySource,
+        is_silent: bool,
+    ) -> Result<(), CloseReason> {
+        self.batch.push(queue_reply, is_silent);
+        self.flush_if_full().await
+    }
+
+    /// Waits until messages reach every node and come from every node: only then is a subscription what it says.
+    pub(super) async fn await_sync(&mut self) -> Result<(), CloseReason> {
+        if !self.is_in_sync {
+            self.flush().await?;
+            self.connection.shared.backend.ready().await;
+            self.is_in_sync = true;
+        }
+        Ok(())
+    }
+
+    async fn publish(
+        &mut self,
+        kind: Kind,
+        mut words: Vec<Bytes>,
+        is_silent: bool,
+    ) -> Result<(), CloseReason> {
+        // A subscriber that gets the message must see what was written before it.
+        if !self.batch.requests.is_empty() {
+            self.flush().await?;
+        }
+        self.await_sync().await?;
+        let [_, channel, payload, ..] = &mut words[..] else { return Ok(()) };
+        let draft =
+            Draft { kind, channel: std::mem::take(channel), payload: std::mem::take(payload) };
+        self.batch.push_draft(draft, is_silent);
+        self.flush_if_full().await
+    }
+
+    async fn run_in_port(
+        &mut self,
+        row: &'static PortCommand,
+        words: &[Bytes],
+        is_silent: bool,
+    ) -> Result<(), CloseReason> {
+        self.flush().await?;
+        if matches!(row.name, "subscribe" | "psubscribe" | "ssubscribe" | "exec") {
+            self.await_sync().await?;
+        }
+        let connection = &mut self.connection;
+        connection.handle.update(|info| info.last_command = row.name);
+        if matches!(row.name, "quit" | "reset") {
+            // Behind it the client gets none of them.
+            connection.push_all().await?;
+        }
+        if row.name == "reset" {
+            connection.unsubscribe_all().await;
+        }
+        let mark = connection.out.mark();
+        connection.run(row, words, 0).await;
+        // CLIENT REPLY ON is answered, though it was silent until then; CLIENT REPLY OFF is not. What a client listens to it
+        // is told in any case, as it is told the messages.
+        let enables_replies = row.name == "client|reply" && connection.reply_mode == ReplyMode::On;
+        let is_quiet = (is_silent && !enables_replies) || connection.reply_mode != ReplyMode::On;
+        if is_quiet && !row.name.ends_with("subscribe") {
+            let suppressed = connection.out.split_off(mark);
+            suppressed.discard(&mut connection.budget).await;
+        }
+        connection.end_exec();
+        connection.update_info();
+        self.wire.set_authenticated(connection.is_authenticated);
+        if self.connection.out.len() > OUTPUT_HIGH_WATER {
+            self.drain().await?;
+        }
+        self.push_pending()
+    }
+
+    async fn flush_if_full(&mut self) -> Result<(), CloseReason> {
+        let config = &self.connection.shared.config;
+        let bytes_max = usize::try_from(config.pipeline_bytes_max.as_u64()).unwrap_or(usize::MAX);
+        if self.batch.is_full(config.pipeline_requests_max, bytes_max, &self.bulk_limit) {
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
+    async fn publish_all(&mut self, drafts: Vec<Draft>) -> ReceiverCounts {
+        let mut runs = Vec::new();
+        for chunk in drafts.chunks((DELIVERIES_PER_CHUNK / self.fan_out).max(1)) {
+            runs.extend(self.connection.shared.backend.publish_all(chunk));
+            self.connection.budget.spend(chunk.len().saturating_mul(self.fan_out) / 16).await;
+        }
+        ReceiverCounts::new(runs)
+    }
+
+    /// Executes what waits, and writes its replies.
+    pub(super) async fn flush(&mut self) -> Result<(), CloseReason> {
+        if self.batch.is_empty() {
+            return Ok(());
+        }
+        let (has_bulk_reads, mut size) = (self.batch.has_bulk_reads(), 0usize);
+        let CommandBatch { drafts, requests, admitted, verbatim, slots, command: latest, .. } =
+            std::mem::take(&mut self.batch);
+        let mut per_request = Duration::ZERO;
+        let mut counts = self.publish_all(drafts).await;
+        let (mut replies, mut redis_replies) = (Vec::new().into_iter(), Vec::new().into_iter());
+        if !requests.is_empty() {
+            let (began, more) = (Instant::now(), requests.len().saturating_sub(1));
+            let permit = self.connection.permit().await;
+            match self.connection.redis(permit.as_ref()) {
+                Some(redis) => redis_replies = Box::pin(redis.execute(&verbatim)).await.into_iter(),
+                None => {
+                    replies = self.connection.execute_admitted(requests, admitted).await.into_iter()
+                }
+            }
+            per_request = self.record_duration(began.elapsed(), more);
+        }
+        for ReplySlot { source, is_silent, command } in slots {
+            self.begin_reply(command, &source, per_request);
+            match source {
+                ReplySource::Node | ReplySource::Restore(_)
+                    if let Some(reply) = redis_replies.next() =>
+                {
+                    size = size.saturating_add(reply.len());
+                    if !is_silent {
+                        self.connection.out.add_bytes(reply);
+                    }
+                }
+                ReplySource::Node => {
+                    let reply = replies.next().unwrap_or(Err(node::Error::Stopped));
+                    size = size.saturating_add(self.write_reply(reply, is_silent).await);
+                }
+                ReplySource::Restore(error) => {
+                    let exists = replies.next().unwrap_or(Err(node::Error::Stopped));
+                    self.write_reply(exists.map(|it| restore::refusal(&it, error)), is_silent)
+                        .await;
+                }
+                ReplySource::Published => match counts.next().await {
+                    Ok(count) => {
+                        self.fan_out = usize::try_from(count).unwrap_or(usize::MAX).max(1);
+                        if !is_silent {
+                            self.connection.reply().integer(count.try_into().unwrap_or(i64::MAX));
+                        }
+                    }
+                    Err(error) if !is_silent => self.connection.error(&format!("ERR {error}")),
+                    Err(_) => {}
+                },
+                ReplySource::Error(text) if !is_silent => self.connection.error(&text),
+                ReplySource::Queued if !is_silent => self.connection.reply().status("QUEUED"),
+                ReplySource::Error(_) | ReplySource::Queued => {}
+            }
+            if self.connection.out.len() > OUTPUT_HIGH_WATER {
+                self.drain().await?;
+            }
+        }
+        (self.batch.command, self.connection.command) = (latest, latest);
+        if has_bulk_reads {
+            self.bulk_limit.adjust(size);
+        }
+        self.push_pending()
+    }
+
+    /// Writes what the node has answered, unless the client wants no reply; gives its size.
+    pub(super) async fn write_reply(
+        &mut self,
+        reply: Result<Reply, node::Error>,
+        is_silent: bool,
+    ) -> usize {
+        let connection = &mut self.connection;
+        match reply {
+            Ok(reply) => {
+                let size = reply::size(&reply, &mut connection.budget).await;
+                if is_silent {
+                    connection.discard(reply, size).await;
+                } else {
+                    connection.add_reply(reply, size, 0).await;
+                }
+                return size;
+            }
+            Err(_) if is_silent => {}
+            Err(error) => connection.node_error(&error),
+        }
+        0
+    }
+
+    /// Writes the messages that are here; no request is half answered now.
+    pub(super) fn push_pending(&mut self) -> Result<(), CloseReason> {
+        self.push_invalidations()?;
+        Ok(self.connection.push_pending()?)
+    }
+}
+
+/// Makes a command of its words, and gives them back. One of very many is made on a thread for such work.
+async fn parse_owned(
+    spec: &'static Spec,
+    words: Vec<Bytes>,
+) -> (Result<Command, Error>, Vec<Bytes>) {
+    if words.len() < OFFLOAD_WORDS_MIN {
+        return (parse(spec, &words), words);
+    }
+    let parsed = tokio::task::spawn_blocking(move || (parse(spec, &words), words)).await;
+    parsed.unwrap_or_else(|_| (Err(Error::text("ERR the server is stopping")), Vec::new()))
+}

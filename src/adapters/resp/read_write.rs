@@ -1,0 +1,123 @@
+//! Moves replies and pushes to a connection's socket, and requests from it.
+//!
+//! Limits how long a client may be silent or not read. Invariant: every wait here notices the end
+//! of the connection.
+
+use std::sync::Arc;
+
+use super::driver::{CloseReason, Driver, OUTPUT_HIGH_WATER};
+use super::monitor::Monitor;
+use super::pop_delivery::PendingPop;
+use super::tracking::invalidated;
+use crate::time::until;
+
+/// From how many unread bytes on a blocked client is not read from; its end is then noticed late.
+const BLOCKED_INPUT_MAX: usize = 1024 * 1024;
+
+impl Driver {
+    /// Writes what the client takes now, up to a part.
+    pub(super) async fn write(&mut self) -> Result<(), CloseReason> {
+        let count = self.wire.write(&mut self.connection.out)?;
+        self.connection.shared.stats.count_write(count);
+        self.connection.budget.spend_bytes(count).await;
+        Ok(())
+    }
+
+    /// Writes until nothing waits any more.
+    pub(super) async fn drain(&mut self) -> Result<(), CloseReason> {
+        loop {
+            self.write().await?;
+            if self.connection.out.is_empty() {
+                return Ok(());
+            }
+            let timeout = self.connection.shared.config.timeout_write;
+            tokio::select! {
+                biased;
+                () = self.connection.handle.killed() => return Err(CloseReason::Killed),
+                ready = self.wire.ready(false, true) => {
+                    ready?;
+                }
+                error = self.connection.pubsub.overflowed() => return Err(error.into()),
+                () = until(self.wire.stall_deadline(timeout)) => return Err(CloseReason::Stalled(timeout)),
+            }
+        }
+    }
+
+    /// Waits for one thing to happen on the connection, and lets it happen: bytes come or go, a message comes, or the
+    /// connection ends.
+    ///
+    /// Cancel safety: safe.
+    pub(super) async fn pump(&mut self, is_blocked: bool) -> Result<(), CloseReason> {
+        if self.connection.login.is_revoked {
+            return Err(CloseReason::Revoked);
+        }
+        let connection = &self.connection;
+        let config = &connection.shared.config;
+        let is_listening = connection.pubsub.is_active();
+        let has_space = !is_blocked || self.wire.buffered_len() < BLOCKED_INPUT_MAX;
+        let reads = connection.out.len() < OUTPUT_HIGH_WATER && has_space;
+        let (writes, may_push) = (!connection.out.is_empty(), connection.may_push());
+        let may_invalidate = connection.out.len() < OUTPUT_HIGH_WATER;
+        let (idle, stall) = (config.timeout_idle, config.timeout_write);
+        let may_idle = idle.is_zero() || is_blocked || is_listening || connection.monitor.is_some();
+        let idle_deadline = if may_idle { None } else { self.wire.last_read.checked_add(idle) };
+        let stall_deadline = if is_listening { None } else { self.wire.stall_deadline(stall) };
+        let confirm_deadline = self.pending_pop.as_ref().and_then(PendingPop::deadline);
+        let ready = tokio::select! {
+            biased;
+            () = connection.handle.killed() => return Err(CloseReason::Killed),
+            ready = self.wire.ready(reads, writes) => ready?,
+            Ok(()) = self.users.changed() => {
+                self.refresh_user();
+                return Ok(());
+            }
+            error = connection.pubsub.overflowed(), if !may_push => return Err(error.into()),
+            delivery = connection.pubsub.receive(), if may_push => {
+                self.connection.push(&delivery?);
+                self.push_pending()?;
+                return self.write().await;
+            }
+            () = invalidated(connection.tracking.as_deref(), &connection.handle.invalidations), if may_invalidate => {
+                self.push_invalidations()?;
+                self.write().await?;
+                self.connection.redirect_invalidations();
+                return Ok(());
+            }
+            line = next_line(connection.monitor.as_ref()), if may_push => {
+                self.connection.push_lines(&line);
+                return self.write().await;
+            }
+            () = until(confirm_deadline) => return self.confirm_pop(),
+            () = until(self.wire.shrink_at) => {
+                self.wire.shrink(&mut self.connection.out);
+                return Ok(());
+            }
+            () = until(idle_deadline) => return Err(CloseReason::Idle(idle)),
+            () = until(stall_deadline) => return Err(CloseReason::Stalled(stall)),
+        };
+        let mut count = 0usize;
+        if writes && ready.is_writable() {
+            count = self.wire.write(&mut self.connection.out)?;
+            self.connection.shared.stats.count_write(count);
+        }
+        if reads && ready.is_readable() {
+            let read = self.wire.read()?;
+            self.connection.shared.stats.count_read(read);
+            count = count.saturating_add(read);
+            let (last_seen, last_command) = (self.wire.last_read, self.last_command);
+            self.connection.handle.update(|info| {
+                info.last_seen = last_seen;
+                info.last_command = last_command;
+            });
+        }
+        self.connection.budget.spend_bytes(count).await;
+        Ok(())
+    }
+}
+
+async fn next_line(monitor: Option<&Monitor>) -> Arc<str> {
+    match monitor {
+        Some(monitor) => monitor.next().await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,25 @@
+//! How many files this program may open.
+//!
+//! Owns the soft limit of the process, which many systems set to 1,024. Does not decide how many clients fit: the Redis listener does.
+//! Invariant: the limit is never lowered.
+
+#[cfg(unix)]
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// Does nothing, because Windows has no such limit.
+#[cfg(not(unix))]
+pub(crate) fn raise(_needed: u64) {}
+
+/// Raises the soft limit to what is `needed`, as far as the hard limit allows.
+#[cfg(unix)]
+pub(crate) fn raise(needed: u64) {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let new_limit = maximum.map_or(needed, |maximum| needed.min(maximum));
+    let Some(current) = current.filter(|current| *current < new_limit) else { return };
+    // A process that may not do it goes on with fewer clients.
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(new_limit), maximum }) {
+        tracing::warn!(
+            "the limit of {current} open files cannot be raised to {new_limit}: {error}"
+        );
+    }
+}

@@ -1,0 +1,97 @@
+//! The promise of a node without a cluster to take part in exactly one bootstrap.
+//!
+//! Invariant: if several nodes try to bootstrap at once, only one can get all the promises that it
+//! needs.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::consensus::replica::settings::AdoptedSettings;
+use crate::consensus::replica::shared::Replica;
+use crate::consensus::replica::wire::Answer;
+use crate::ids::{FormationId, NodeId};
+
+/// How long a promise to an initiator that has gone silent is kept.
+const PROMISE_TTL: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug)]
+struct Promise {
+    initiator: NodeId,
+    formation: FormationId,
+    at: Instant,
+}
+
+/// What this node has promised.
+#[derive(Debug, Default)]
+pub(crate) struct BootstrapPromise(Mutex<Option<Promise>>);
+
+impl BootstrapPromise {
+    /// Promises to take part in one incarnation, unless another has the promise or there is a
+    /// cluster already.
+    pub(crate) fn promise(
+        &self,
+        replica: &Replica,
+        initiator: NodeId,
+        formation: FormationId,
+    ) -> Answer {
+        let settings = *replica.state.settings.borrow();
+        self.promise_with(replica, initiator, formation, settings)
+    }
+
+    /// The same, and takes the settings of the initiator.
+    pub(crate) fn promise_with(
+        &self,
+        replica: &Replica,
+        initiator: NodeId,
+        formation: FormationId,
+        settings: AdoptedSettings,
+    ) -> Answer {
+        if !settings.is_valid() {
+            return Answer::Refused { reason: "its settings cannot be used".to_owned() };
+        }
+        let mut promise = self.0.lock();
+        let is_free = promise.is_none_or(|it| {
+            it.formation == formation
+                || (it.at.elapsed() > PROMISE_TTL && replica.log.size().0 == 0)
+        });
+        let empty = replica.lock_if_empty();
+        if !is_free || empty.is_none() && !replica.links.is_formation(formation) {
+            return Answer::Refused { reason: "promised to another formation".to_owned() };
+        }
+        *promise = Some(Promise { initiator, formation, at: Instant::now() });
+        // A renewed request can reach a node that leads by now. Entering again would reset what it has told its followers.
+        if !replica.links.is_formation(formation) {
+            replica.enter(formation, settings);
+        }
+        Answer::Done
+    }
+
+    /// Gives a promise back, unless the incarnation has reached this node's log.
+    pub(crate) fn withdraw(&self, replica: &Replica, formation: FormationId) -> Answer {
+        let mut promise = self.0.lock();
+        let is_held = promise.is_some_and(|it| it.formation == formation);
+        if is_held && replica.log.size().0 == 0 {
+            *promise = None;
+            // The node may have joined a cluster since it promised.
+            if let Some(_empty) = replica.lock_if_empty()
+                && replica.links.is_formation(formation)
+            {
+                replica.links.set_formation(FormationId::NONE);
+                replica.publish_settings();
+            }
+        }
+        Answer::Done
+    }
+
+    /// Forgets the promise: the incarnation it was given for is over.
+    pub(crate) fn clear(&self) {
+        *self.0.lock() = None;
+    }
+
+    /// Whom the promise was given to, while it holds.
+    pub(crate) fn holder(&self) -> Option<NodeId> {
+        self.0.lock().filter(|it| it.at.elapsed() <= PROMISE_TTL).map(|it| it.initiator)
+    }
+}

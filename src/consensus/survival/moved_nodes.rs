@@ -1,0 +1,54 @@
+//! Finds nodes that have moved to another host with their data and left a lock file on this one.
+//!
+//! `deaths` ends sessions. Invariant: a lock is voided only if its node answered after the lock was
+//! found free.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::shared::Survival;
+use crate::consensus::replica::wire::{Answer, Call};
+use crate::host::Evidence;
+use crate::ids::NodeId;
+use crate::time::beat;
+
+/// How often the nodes are asked whose locks are free.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a node may take to answer.
+const CALL_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Makes the locks of moved nodes void, so that no process on this host takes them for dead. Runs
+/// until the node is dropped.
+pub(super) async fn run(shared: &Survival) {
+    let mut has_warned = false;
+    loop {
+        beat::next(POLL_INTERVAL).await;
+        let mut nodes: BTreeSet<NodeId> = shared.replica.voters().into_iter().collect();
+        nodes.extend(shared.replica.state.sessions().borrow().values().map(|peer| peer.node));
+        nodes.extend(shared.observers.upstream.known_nodes());
+        let host = &shared.replica.links.host;
+        nodes.retain(|node| host.evidence(*node) == Evidence::Dead { is_durable: true });
+        let ask = async |node: NodeId| is_reachable(shared, node).await.then_some(node);
+        for node in join_all(nodes.into_iter().map(ask)).await.into_iter().flatten() {
+            match host.invalidate(node) {
+                Ok(()) => tracing::info!(%node, "a node that ended on this host runs again"),
+                Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                    tracing::warn!(%error, %node, "the node runs on another host: remove its lock file here");
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+/// Tells whether a process of `node` answers now.
+pub(super) async fn is_reachable(shared: &Survival, node: NodeId) -> bool {
+    let Some(placement) = shared.observers.placement_of(node) else {
+        return false;
+    };
+    let peer = shared.replica.links.peer(node, &placement);
+    let answer = shared.replica.links.call(&peer, &Call::Survey, CALL_TIMEOUT).await;
+    matches!(answer, Ok(Answer::Surveyed { .. }))
+}

@@ -1,0 +1,250 @@
+//! Builds the view for `plan` from the engine's metrics, the sessions and the leader's clocks.
+//!
+//! Changes nothing. Invariant: a node that has never answered this leader counts as silent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{Instant as _, RaftMetrics};
+use tokio::time::Instant;
+
+use super::plan::{Decision, NodeView, View, plan};
+use super::shared::Voters;
+use super::tracker::Inner;
+use crate::consensus::replica::peers::REGION_RTT_MAX;
+use crate::consensus::replica::raft::{LogId, Membership, Types};
+use crate::consensus::replica::state::SessionPeers;
+use crate::host::Evidence;
+use crate::ids::{NodeId, Placement, SessionId};
+
+/// The silence of a node that has never answered this leader is at least this.
+const SILENCE_THRESHOLD: Duration = Duration::from_millis(1_001);
+/// How many entries a node may be behind to get a vote: few enough to be made up within a moment.
+const PROMOTION_LAG_MAX: u64 = 256;
+/// How long a learner may take until another is preferred.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+/// A learner without a session for this long will open none.
+const SESSIONLESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What the leader sees at one moment.
+pub(super) struct Observation {
+    pub(super) view: View,
+    /// Where the membership stands that the view shows.
+    pub(super) membership_log_id: Option<LogId>,
+    sessions: SessionPeers,
+}
+
+impl Observation {
+    /// Looks around; none when this node does not lead.
+    pub(super) fn capture(shared: &Voters) -> Option<Self> {
+        if !shared.replica.is_leader() || shared.tracker.is_paused() {
+            return None;
+        }
+        let metrics = shared.replica.raft().metrics().borrow_watched().clone();
+        let sessions = shared.replica.state.sessions().borrow().clone();
+        let mut inner = shared.tracker.lock();
+        inner.update_timers(&sessions);
+        let view = build_view(&mut inner, shared, &metrics, &sessions)?;
+        drop(inner);
+        Some(Self { view, membership_log_id: *metrics.membership_config.log_id(), sessions })
+    }
+
+    /// Where a node is reached that has a session.
+    pub(super) fn placement(&self, node: NodeId) -> Option<(NodeId, Placement)> {
+        let peers = self.sessions.values().rev();
+        peers.map(|peer| (peer.node, peer.placement.clone())).find(|(id, _)| *id == node)
+    }
+}
+
+fn build_view(
+    inner: &mut Inner,
+    shared: &Voters,
+    metrics: &RaftMetrics<Types>,
+    sessions: &SessionPeers,
+) -> Option<View> {
+    let (replica, now) = (&shared.replica, Instant::now());
+    let membership = metrics.membership_config.membership();
+    let learners: BTreeSet<_> = membership.learner_ids().collect();
+    let mut nodes = node_views(membership, sessions);
+    let timers = inner.timers.as_mut()?;
+    let leading_for = now.duration_since(timers.since);
+    for (id, node) in &mut nodes {
+        let last_ack = metrics.heartbeat.as_ref().and_then(|all| all.get(id)?.as_ref());
+        let last_ack = last_ack.map(|last_ack| last_ack.elapsed());
+        // A voter must answer as a voter; for any other node, the session is a sign of life too.
+        let is_voter = membership.get_node(id).is_some() && !learners.contains(id);
+        let renewed = node.session.filter(|_| !is_voter);
+        let renewed = renewed.and_then(|session| shared.requests.session_clocks.idle_time(session));
+        let last_contact = last_ack.into_iter().chain(renewed).min();
+        node.silence = match last_contact {
+            Some(ago) if ago < SILENCE_THRESHOLD => ago,
+            Some(ago) => ago.min(leading_for).max(SILENCE_THRESHOLD),
+            None => leading_for.max(SILENCE_THRESHOLD),
+        };
+        let matched = metrics.replication.as_ref().and_then(|all| *all.get(id)?);
+        let last = metrics.last_log_index.unwrap_or(0);
+        node.is_caught_up =
+            matched.is_some_and(|id| last.saturating_sub(id.index()) <= PROMOTION_LAG_MAX);
+        let has_lasted =
+            |since: &mut BTreeMap<NodeId, Instant>, condition: bool, limit: Duration| {
+                if !condition {
+                    since.remove(id);
+                    return false;
+                }
+                now.duration_since(*since.entry(*id).or_insert(now)) > limit
+            };
+        let is_learner = learners.contains(id);
+        node.is_slow = has_lasted(
+            &mut timers.lagging_since,
+            is_learner && !node.is_caught_up,
+            CATCH_UP_TIMEOUT,
+        );
+        let lacks_session = is_learner && node.session.is_none();
+        node.is_abandoned =
+            has_lasted(&mut timers.sessionless_since, lacks_session, SESSIONLESS_TIMEOUT);
+        let first_seen = node.session.and_then(|session| timers.sessions.get(&session));
+        let settled_after = replica.voting().replace_after;
+        node.is_settled = first_seen.is_some_and(|at| now.duration_since(*at) >= settled_after);
+        let leave = inner.leavers.get(id).filter(|(_, announced)| node.session <= *announced);
+        node.leaving = leave.map(|(since, _)| now.duration_since(*since));
+        node.draining = inner.draining.get(id).map(|since| now.duration_since(*since));
+        let placement = membership.get_node(id).filter(|_| *id != replica.node);
+        node.is_proven_dead = placement.is_some_and(|placement| {
+            let is_silent = node.silence >= SILENCE_THRESHOLD;
+            shared.is_gone(*id)
+                || is_silent && is_address_reused(*id, node.session, placement, sessions)
+        });
+    }
+    timers.lagging_since.retain(|id, _| nodes.contains_key(id));
+    timers.sessionless_since.retain(|id, _| nodes.contains_key(id));
+    apply_peer_traits(shared, &mut nodes, membership);
+    let mut view = View {
+        leader: replica.node,
+        configs: membership.get_joint_config().clone(),
+        learners,
+        neighbours: neighbours(shared, membership, &nodes),
+        nodes,
+        target: replica.voting().target,
+        replace_after: replica.voting().replace_after,
+    };
+    view.count_drains_as_leaves();
+    Some(with_limits(shared, view))
+}
+
+/// Adapts the number of voters, and the time after which one is replaced, to the available nodes.
+fn with_limits(shared: &Voters, mut view: View) -> View {
+    let replica = &shared.replica;
+    if !view.candidates().is_empty() {
+        view.replace_after = replica.voting().replace_by_spare_after(&replica.timing());
+    }
+    if replica.local.policy.grows_to_five && view.target == 3 && eligible_hosts(shared, &view) >= 5
+    {
+        view.target = 5;
+    }
+    view
+}
+
+/// Notes who is far away, and who must not vote.
+fn apply_peer_traits(
+    shared: &Voters,
+    nodes: &mut BTreeMap<NodeId, NodeView>,
+    membership: &Membership,
+) {
+    let peers = &shared.replica.links.peers;
+    // A node that has just joined has measured nothing yet.
+    let distance = |id: &NodeId, node: &NodeView| {
+        let reported =
+            peers.traits(*id).filter(|_| node.is_settled && node.silence < SILENCE_THRESHOLD);
+        reported.map(|traits| traits.distance)
+    };
+    let shortest =
+        nodes.iter().filter_map(|(id, node)| distance(id, node)).min().unwrap_or_default();
+    let has_one_voter = shared.replica.local.policy.is_fleet && membership.voter_ids().count() == 1;
+    for (id, node) in nodes {
+        node.is_unproven = has_one_voter
+            && !node.is_settled
+            && *id != shared.replica.node
+            && shared.replica.links.host.evidence(*id) == Evidence::Unknown;
+        node.is_far = peers.is_far(*id);
+        node.is_outlying =
+            distance(id, node).map_or(node.is_far, |rtt| rtt > shortest + REGION_RTT_MAX);
+        if !peers.may_vote(*id) {
+            node.is_slow = true;
+            if membership.voter_ids().any(|voter| voter == *id) {
+                node.leaving = node.leaving.or(Some(Duration::ZERO));
+            }
+        }
+    }
+}
+
+/// How many machines of the leader's region have a node that could vote.
+fn eligible_hosts(shared: &Voters, view: &View) -> usize {
+    let is_eligible = |(id, node): &(&NodeId, &NodeView)| {
+        let stays = node.session.is_some() && node.leaving.is_none();
+        stays && !node.is_far && shared.replica.links.peers.may_vote(**id)
+    };
+    let hosts = view.nodes.iter().filter(is_eligible).map(|(_, node)| (&node.zone, &node.host));
+    hosts.collect::<BTreeSet<_>>().len()
+}
+
+/// See [`View::neighbours`]. The wait gives a restarted process the time to take the vote, and a calm cluster reads no file.
+fn neighbours(
+    shared: &Voters,
+    membership: &Membership,
+    nodes: &BTreeMap<NodeId, NodeView>,
+) -> BTreeSet<NodeId> {
+    let is_overdue = |id: NodeId| {
+        id != shared.replica.node
+            && nodes
+                .get(&id)
+                .is_some_and(|node| node.silence > shared.replica.voting().replace_after)
+    };
+    if shared.replica.log.is_durable() || !membership.voter_ids().any(is_overdue) {
+        return BTreeSet::new();
+    }
+    let is_local =
+        |id: &NodeId| *id == shared.replica.node || shared.replica.links.host.is_in_memory(*id);
+    membership.voter_ids().filter(is_local).collect()
+}
+
+/// Every node in the group or with a session, and where it is.
+fn node_views(membership: &Membership, sessions: &SessionPeers) -> BTreeMap<NodeId, NodeView> {
+    let mut nodes: BTreeMap<NodeId, NodeView> = BTreeMap::new();
+    for (node, placement) in membership.nodes() {
+        nodes.insert(*node, node_view(placement));
+    }
+    // The youngest session of a node comes last; it tells where the node is.
+    for (session, peer) in sessions {
+        let entry = nodes.entry(peer.node).or_insert_with(|| node_view(&peer.placement));
+        entry.session = Some(*session);
+        let recorded = membership.get_node(&peer.node);
+        entry.is_moved =
+            recorded.is_some_and(|recorded| recorded.address != peer.placement.address);
+    }
+    nodes
+}
+
+fn node_view(placement: &Placement) -> NodeView {
+    let (host, zone) = (placement.host.clone(), placement.zone.clone());
+    NodeView { host, zone, ..NodeView::default() }
+}
+
+/// Tells whether another process has the address of this one, which is proof that this one has ended.
+fn is_address_reused(
+    node: NodeId,
+    session: Option<SessionId>,
+    placement: &Placement,
+    sessions: &SessionPeers,
+) -> bool {
+    sessions.iter().any(|(other, peer)| {
+        peer.node != node && Some(*other) > session && peer.placement.address == placement.address
+    })
+}
+
+impl Voters {
+    /// What this leader would do now; none when this node does not lead.
+    pub(super) fn plan(&self) -> Option<Decision> {
+        Observation::capture(self).map(|observation| plan(&observation.view))
+    }
+}

@@ -1,0 +1,145 @@
+//! Removes expired keys and fields: a few with each applied entry, the earliest first.
+//!
+//! Invariant: once the log has expired something, it never comes back, whatever happens to clocks.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::deadline::{Clocks, Deadline};
+use crate::command::entry::DATABASES;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::records::shards::Database;
+use crate::keyspace::records::value::{Record, Value};
+use crate::keyspace::{Keyspace, What};
+use crate::time::{Timestamp, UnixOffset};
+
+/// The most due keys and fields that one entry removes; the rest stay hidden until the next.
+const EXPIRED_PER_ENTRY: usize = 1000;
+
+/// What is due next.
+enum ExpiredItem {
+    Key(u8, Bytes),
+    /// Fields of a hash.
+    Fields(u8, Bytes),
+}
+
+impl Keyspace {
+    /// When the next key, field or vacant name is due by the replicated clock, if any is.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Timestamp> {
+        let claims = self.claims.next_deadline();
+        if self.is_replica() {
+            return claims;
+        }
+        let keys = self.databases.iter().flat_map(Database::first_due);
+        let fields = self.databases.iter().flat_map(Database::first_due_fields);
+        keys.chain(fields).map(|(deadline, _)| self.clocks().due(*deadline)).chain(claims).min()
+    }
+
+    /// How far Unix time is ahead of the replicated clock, once an entry has told it.
+    #[must_use]
+    pub const fn offset(&self) -> Option<UnixOffset> {
+        self.offset
+    }
+
+    pub(in crate::keyspace) const fn clocks(&self) -> Clocks {
+        Clocks { steady: self.now, offset: self.offset, expires: !self.is_replica() }
+    }
+
+    /// Tells whether the log lets a record live: what it has once declared gone never comes back.
+    pub(in crate::keyspace) fn is_live(&self, record: &Record) -> bool {
+        record.is_live(self.clocks())
+    }
+
+    /// Removes what is due, the earliest first, at most [`EXPIRED_PER_ENTRY`] keys and fields.
+    pub(in crate::keyspace) fn remove_expired(&mut self) {
+        self.remove_due_claims();
+        let mut budget = EXPIRED_PER_ENTRY;
+        while budget > 0
+            && let Some(due) = self.next_due()
+        {
+            self.revision = self.revision.saturating_add(1);
+            let count = match due {
+                ExpiredItem::Key(number, key) => {
+                    let due = self.take(number, &key);
+                    self.removed.add_record(due);
+                    1
+                }
+                ExpiredItem::Fields(number, key) => self.remove_due_fields(number, &key, budget),
+            };
+            budget = budget.saturating_sub(count.max(1));
+        }
+    }
+
+    /// What has been due for the longest time, if anything is.
+    fn next_due(&self) -> Option<ExpiredItem> {
+        let clocks = self.clocks();
+        let is_due = |(deadline, _): &&(Deadline, Text)| clocks.has_passed(*deadline);
+        // Every entry looks here, and most databases are empty.
+        let databases = (0..DATABASES).zip(&self.databases).filter(|(_, it)| it.has_deadlines());
+        let due = databases.flat_map(|(number, database)| {
+            let keys = database.first_due().map(|due| (due, false));
+            let fields = database.first_due_fields().map(|due| (due, true));
+            let all = keys.chain(fields).filter(move |(due, _)| is_due(due));
+            all.map(move |((at, key), is_field)| (clocks.due(*at), number, is_field, key))
+        });
+        let first = due.min_by_key(|(at, number, is_field, _)| (*at, *number, *is_field));
+        first.map(|(_, number, is_field, key)| match is_field {
+            true => ExpiredItem::Fields(number, key.bytes()),
+            false => ExpiredItem::Key(number, key.bytes()),
+        })
+    }
+
+    /// Removes so many fields of a hash that are due, and the hash if none is left. Tells how many.
+    fn remove_due_fields(&mut self, number: u8, key: &Bytes, limit: usize) -> usize {
+        let (clocks, revision) = (self.clocks(), self.revision);
+        let Some(database) = self.databases.get_mut(usize::from(number)) else { return 0 };
+        let Some(slot) = database.get_mut(key) else { return 0 };
+        let Value::Hash(hash) = slot.value else { return 0 };
+        let (before, size_before) = (hash.first_due(), hash.footprint());
+        let hash = Arc::make_mut(hash);
+        let mut expired = Vec::new();
+        while expired.len() < limit
+            && let Some(field) = hash.next_expired(clocks)
+        {
+            hash.swap_remove(&field);
+            expired.push(field);
+        }
+        let (after, is_empty) = (hash.first_due(), hash.len() == 0);
+        let size_after = hash.footprint();
+        *slot.revision = revision;
+        database.footprint.change(key, size_before, size_after);
+        database.set_first_due(key, before, after);
+        if !self.bound.is_empty() {
+            let mut writer = self.writer(number);
+            expired.iter().for_each(|field| writer.unbind(key, field));
+        }
+        self.changes.record(key);
+        self.notifications.emit(number, key, What::FieldsExpired);
+        if is_empty && let Some(record) = self.take(number, key) {
+            // A key whose own time has passed as well has expired, as was noted.
+            if self.is_live(&record) {
+                self.notifications.emit(number, key, What::Delete);
+            }
+            self.removed.add_record(Some(record));
+        }
+        expired.len()
+    }
+
+    /// Tells whether something in a database is due that no entry has removed yet.
+    pub(in crate::keyspace) fn has_due_fields(&self, database: u8) -> bool {
+        let db = self.databases.get(usize::from(database));
+        let mut first = db.into_iter().flat_map(Database::first_due_fields);
+        first.any(|(deadline, _)| self.clocks().has_passed(*deadline))
+    }
+
+    /// Takes another difference to Unix time. As long as something is due that no entry has removed yet, it waits for that, since one
+    /// that goes back would let it live again; the leader tells it again.
+    pub(in crate::keyspace) fn set_offset(&mut self, offset: UnixOffset) {
+        if self.next_due().is_none() {
+            self.offset = Some(offset);
+            self.remove_expired();
+        }
+    }
+}

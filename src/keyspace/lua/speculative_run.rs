@@ -1,0 +1,457 @@
+//! Runs scripts on the leader, on a fork of the state, before their entry is logged.
+//!
+//! Decides what a script may call, and records its writes so that every node can replay them
+//! without Lua. The caller provides an [`Interpreter`]. Invariant: afterwards the fork equals the
+//! state of a node that has applied the resulting entry. If a script was stopped, the fork must be
+//! discarded.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::interpreter::{Calls, Interpreter, ScriptLimits, SpeculativeRun, Stopped};
+use super::script_pubsub::ScriptPubSub;
+use crate::codec;
+use crate::command::entry::{Binding, DATABASES};
+use crate::command::key::{busy_key, key_before_payload};
+use crate::command::reply::Message;
+use crate::command::script::{Ran, Run, ScriptName, Write, Written};
+use crate::command::table::{self, Spec};
+use crate::command::users::User;
+use crate::command::{
+    Action, Command, Entry, Error, Level, Operation, PublishCommand, Reply, Request, ScriptCommand,
+    SortCommand, made,
+};
+use crate::ids::SessionId;
+use crate::keyspace::cost::quota::{self, Allowance};
+use crate::keyspace::expiry::deadline::Deadline;
+use crate::keyspace::random::Random;
+use crate::keyspace::records::access::Writer;
+use crate::keyspace::records::value::Value;
+use crate::keyspace::{Effects, Event, Keyspace, Outcome};
+use crate::time::Timestamp;
+
+/// What an entry with scripts has become.
+#[derive(Debug)]
+pub enum Rehearsed {
+    /// The requests to be logged, with what each script did in its place.
+    Done(Arc<[Request]>),
+    /// A script was stopped; in these requests an error stands in its place. They are to be rehearsed anew, on a state that
+    /// does not have what it wrote.
+    Again(Arc<[Request]>),
+}
+
+impl Keyspace {
+    /// Applies an entry whose scripts have yet to be run, and runs them. Gives the interpreter back, and the entry's requests as they are
+    /// to be logged.
+    pub fn rehearse(
+        &mut self,
+        entry: &Entry,
+        interpreter: Box<dyn Interpreter>,
+        limits: ScriptLimits,
+    ) -> (Box<dyn Interpreter>, Rehearsed) {
+        let run = SpeculativeRun {
+            interpreter,
+            limits,
+            results: VecDeque::new(),
+            stopped: None,
+            pubsub: ScriptPubSub::default(),
+        };
+        let mut effects = Effects { speculative_run: Some(run), ..Effects::default() };
+        let outcome = self.apply_with(0, entry, &mut effects);
+        let SpeculativeRun { interpreter, mut results, stopped, pubsub, .. } =
+            effects.take_speculative_run();
+        if stopped.is_some() {
+            // What had an effect is run again.
+            let has_effect = |ran: &Ran| ran.revision.is_some();
+            results.iter_mut().for_each(|ran| drop(ran.take_if(|ran| has_effect(ran))));
+        }
+        let requests = match &entry.action {
+            Action::Batch { requests, .. } => pubsub.withdraw(
+                requests,
+                &outcome,
+                replace_scripts(requests, &outcome, &mut results, self.level),
+            ),
+            Action::Open { .. }
+            | Action::Expire { .. }
+            | Action::Tick
+            | Action::SetUnixTime { .. }
+            | Action::Agree(_)
+            | Action::Evict(_) => Arc::default(),
+        };
+        let is_done = stopped.is_none();
+        let rehearsed =
+            if is_done { Rehearsed::Done(requests) } else { Rehearsed::Again(requests) };
+        (interpreter, rehearsed)
+    }
+}
+
+impl Keyspace {
+    /// Applies one request outside the log, as [`Keyspace::apply_request`] does, and runs its scripts: for tests and tools on the bare
+    /// keyspace. Gives the interpreter back.
+    pub fn run_request(
+        &mut self,
+        at: Timestamp,
+        request: &Request,
+        interpreter: Box<dyn Interpreter>,
+        limits: ScriptLimits,
+    ) -> (Box<dyn Interpreter>, Reply) {
+        let before = self.fork();
+        let no_op = Request::Transaction { watched: Vec::new(), operations: Vec::new() };
+        self.apply_request(at, &no_op);
+        let run = SpeculativeRun {
+            interpreter,
+            limits,
+            results: VecDeque::new(),
+            stopped: None,
+            pubsub: ScriptPubSub::default(),
+        };
+        let mut effects = Effects { speculative_run: Some(run), ..Effects::default() };
+        let reply = self.request_within_limit(None, request, &mut effects);
+        let SpeculativeRun { interpreter, stopped, .. } = effects.take_speculative_run();
+        match stopped {
+            None => (interpreter, reply),
+            Some(stopped) => {
+                *self = before;
+                (interpreter, stopped.error.into())
+            }
+        }
+    }
+}
+
+impl Effects {
+    fn take_speculative_run(&mut self) -> SpeculativeRun {
+        self.speculative_run.take().expect("whoever takes it to run a script puts it back")
+    }
+}
+
+/// Puts what scripts did in their places.
+fn replace_scripts(
+    requests: &Arc<[Request]>,
+    outcome: &Outcome,
+    ran: &mut VecDeque<Option<Ran>>,
+    level: Level,
+) -> Arc<[Request]> {
+    let Event::Replied { replies, .. } = &outcome.event else { return Arc::clone(requests) };
+    let mut rewrite = |operation: &Operation| {
+        let mut operation = operation.clone();
+        if let Command::Script(command) = &mut operation.command
+            && command.needs_lua()
+            && let Some(ran) = ran.pop_front().flatten()
+        {
+            let is_load = matches!(command, ScriptCommand::Load { .. }) && level >= Level::V0_3;
+            *command = match ran.kept.clone().filter(|_| is_load) {
+                Some(body) => ScriptCommand::Loaded { body },
+                None => ran.into_logged(),
+            };
+        }
+        operation
+    };
+    let rewrite_request = |(request, reply): (&Request, &Reply)| match request {
+        Request::One(operation) => Request::One(rewrite(operation)),
+        // A watched key has changed, or the state is full: none of it was run.
+        Request::Transaction { .. } if !matches!(reply, Reply::Array(_)) => request.clone(),
+        Request::Transaction { watched, operations } => {
+            let operations = operations.iter().map(&mut rewrite).collect();
+            Request::Transaction { watched: watched.clone(), operations }
+        }
+    };
+    requests.iter().zip(&**replies).map(rewrite_request).collect()
+}
+
+impl SpeculativeRun {
+    /// Runs a script, or checks the one that is to be kept.
+    pub(crate) fn run(
+        &mut self,
+        writer: &mut Writer<'_>,
+        command: &ScriptCommand,
+        effects: &mut Effects,
+    ) -> Reply {
+        if let Some(stopped) = &self.stopped {
+            // The state has what should not be there.
+            self.results.push_back(stopped.is_late.then(|| Ran::nothing(busy())));
+            return Reply::Nil;
+        }
+        let result = if let ScriptCommand::Run(run) = command {
+            self.run_one(writer, run, effects)
+        } else if let ScriptCommand::Load { body } = command {
+            Ok(self.load(writer, body))
+        } else if let ScriptCommand::Function(command) = command {
+            self.load_libraries(writer.keyspace, command, effects)
+        } else if let ScriptCommand::Subscribers(command) = command {
+            Ok(self.pubsub.apply_marker(command, writer.keyspace.revision))
+        } else {
+            unreachable!("nothing else needs Lua")
+        };
+        let result = self.pubsub.check(result).unwrap_or_else(|mut stopped| {
+            let error = stopped.error.clone();
+            stopped.is_late |= self.interpreter.is_late();
+            self.stopped = Some(stopped);
+            Ran::nothing(error)
+        });
+        let reply = result.reply.clone();
+        self.results.push_back(Some(result));
+        reply
+    }
+
+    fn load(&mut self, writer: &mut Writer<'_>, body: &Bytes) -> Ran {
+        let name = ScriptName::of(body);
+        if let Err(error) = self.interpreter.check(name, body) {
+            return Ran::nothing(error);
+        }
+        if writer.keyspace.level >= Level::V0_3 {
+            writer.keyspace.scripts.load(body.clone());
+        } else {
+            writer.keyspace.scripts.keep(body.clone());
+        }
+        Ran {
+            revision: Some(writer.keyspace.revision),
+            writes: Vec::new(),
+            calls: 0,
+            kept: Some(body.clone()),
+            reply: Reply::Bulk(name.to_string().into()),
+        }
+    }
+
+    fn run_one(
+        &mut self,
+        writer: &mut Writer<'_>,
+        run: &Run,
+        effects: &mut Effects,
+    ) -> Result<Ran, Stopped> {
+        let (body, should_keep) = match writer.keyspace.source_of(run) {
+            Ok(source) => source,
+            Err(error) => return Ok(Ran::nothing(error)),
+        };
+        if let Err(error) = self.interpreter.check(run.name, &body) {
+            return Ok(Ran::nothing(error));
+        }
+        let revision = writer.keyspace.revision;
+        let binding = match writer.owner {
+            None => Binding::None,
+            Some(owner) if owner.client == 0 => Binding::Node,
+            Some(owner) => Binding::Client(owner.client),
+        };
+        let mut calls = ScriptCalls {
+            allowance: writer.keyspace.allowance_of_script(),
+            keyspace: writer.keyspace,
+            effects,
+            session: writer.session,
+            database: writer.database,
+            binding,
+            bindings: &run.bindings,
+            is_read_only: run.is_read_only,
+            limits: self.limits,
+            revision,
+            writes: Vec::new(),
+            messages: Vec::new(),
+            bytes: 0,
+            pubsub: &mut self.pubsub,
+        };
+        let mut reply = self.interpreter.run(run, &body, &mut calls)?;
+        let ScriptCalls { writes, messages, .. } = calls;
+        if !messages.is_empty() {
+            reply = Reply::Published(messages, Box::new(reply));
+        }
+        let calls = writer.keyspace.revision.saturating_sub(revision);
+        let kept = should_keep.then(|| body.clone());
+        if should_keep {
+            writer.keyspace.scripts.keep(body);
+        }
+        let ran = Ran { revision: Some(revision), writes, calls, kept, reply };
+        let size = codec::size_of(&ran);
+        if size > self.limits.bytes_max {
+            return Err(entry_too_large(size, self.limits.bytes_max));
+        }
+        self.limits.bytes_max = self.limits.bytes_max.saturating_sub(size);
+        Ok(ran)
+    }
+}
+
+const fn busy() -> Error {
+    Error::text("BUSY a script that was sent before this one took too long; this one was not run")
+}
+
+pub(super) fn entry_too_large(size: usize, limit: usize) -> Stopped {
+    let text = format!(
+        "ERR the script wrote and replied {size} bytes, which exceeds the {limit} bytes that are left in its log entry; it had no effect"
+    );
+    Stopped { error: Error::Text(text.into()), is_late: false }
+}
+
+/// The calls of one script.
+struct ScriptCalls<'a> {
+    /// How far it may grow the state once it has written.
+    allowance: Allowance,
+    keyspace: &'a mut Keyspace,
+    effects: &'a mut Effects,
+    session: Option<SessionId>,
+    database: u8,
+    binding: Binding,
+    bindings: &'a [(Bytes, Binding)],
+    is_read_only: bool,
+    limits: ScriptLimits,
+    /// The revision when the script began.
+    revision: u64,
+    writes: Vec<Write>,
+    messages: Vec<Message>,
+    /// How many bytes it has written.
+    bytes: usize,
+    pubsub: &'a mut ScriptPubSub,
+}
+
+impl Calls for ScriptCalls<'_> {
+    fn rng_seed(&self) -> u64 {
+        // Mixed: Lua's generator takes 32 bits, and begins alike for seeds that are close.
+        Random::new(self.revision ^ self.keyspace.now.as_millis().rotate_left(32)).bits()
+    }
+
+    fn user(&self) -> Option<Arc<User>> {
+        self.effects.guard.user().cloned()
+    }
+
+    fn forbid_writes(&mut self) {
+        self.is_read_only = true;
+    }
+
+    fn call(&mut self, args: &[Bytes]) -> Result<Reply, Stopped> {
+        let Some(spec) = table::row_of(args) else {
+            return Ok(error_reply("ERR Unknown Redis command called from script"));
+        };
+        if !spec.accepts(args.len()) {
+            return Ok(error_reply("ERR Wrong number of args calling Redis command from script"));
+        }
+        if spec.has("noscript") {
+            return Ok(error_reply("ERR This Redis command is not allowed from script"));
+        }
+        if let Some(error) = self.effects.guard.permission_error(spec, args) {
+            return Ok(error.into());
+        }
+        if let ("publish" | "spublish", [_, channel, payload]) = (spec.name, args) {
+            let (channel, payload) = (channel.clone(), payload.clone());
+            let message = Message { is_sharded: spec.name == "spublish", channel, payload };
+            return self.publish(message, args);
+        }
+        if spec.parse.is_none() {
+            return Ok(self.call_port_command(spec, args));
+        }
+        if let Err(error) = Command::check_keys(args, self.limits.key_max) {
+            return Ok(error.into());
+        }
+        let limit = self.keyspace.limits.value_max;
+        if let Some(size) = args.iter().map(|word| word.len() as u64).find(|size| *size > limit) {
+            return Ok(Error::TooLong { size, limit }.into());
+        }
+        let exists = |key: Bytes| self.keyspace.live(self.database, &key).is_some();
+        let mut command = match Command::parse(args) {
+            Ok(command) => command,
+            Err(_) if key_before_payload(args).is_some_and(exists) => return Ok(busy_key().into()),
+            Err(error) => return Ok(error.into()),
+        };
+        // In a script, Redis sorts a set even where `BY` says not to.
+        if let Command::Sort(SortCommand::Give { query }) = &mut command
+            && query.by.as_ref().is_some_and(|by| !by.contains(&b'*'))
+            && self
+                .keyspace
+                .live(self.database, &query.key)
+                .is_some_and(|record| matches!(record.value, Value::Set(_)))
+        {
+            (query.by, query.is_alphabetic) = (None, true);
+        }
+        // Not as one of its writes: an older node could not read the entry.
+        if let Some(error) = self.keyspace.level_error(&command) {
+            return Ok(error.into());
+        }
+        self.execute(command, args)
+    }
+}
+
+impl ScriptCalls<'_> {
+    fn publish(&mut self, message: Message, args: &[Bytes]) -> Result<Reply, Stopped> {
+        if self.is_read_only || self.keyspace.level >= Level::V0_3 {
+            return self.execute(Command::Publish(PublishCommand::Send(message)), args);
+        }
+        // The node that was asked sends it when the script has taken effect.
+        self.messages.push(message);
+        self.charge_bytes(args)?;
+        Ok(Reply::Integer(0))
+    }
+
+    /// Applies a command, and notes it if it writes.
+    fn execute(&mut self, command: Command, args: &[Bytes]) -> Result<Reply, Stopped> {
+        let is_write = command.is_write();
+        if is_write && self.is_read_only {
+            return Ok(error_reply("ERR Write commands are not allowed from read-only scripts."));
+        }
+        let binding = if is_write { self.binding_of(&command) } else { Binding::None };
+        let operation = Operation { database: self.database, binding, command };
+        let after = self.keyspace.revision.saturating_sub(self.revision);
+        // What it reads is not kept until the entry is answered.
+        let elements = std::mem::take(&mut self.keyspace.reply_elements);
+        let allowance = if self.writes.is_empty() { Allowance::Limit } else { self.allowance };
+        let reply = self.keyspace.with_allowance(allowance, |state| {
+            state.operation(self.session, None, &operation, self.effects)
+        });
+        self.keyspace.reply_elements = elements;
+        if let Some(error) = quota::oom_error(&reply).cloned() {
+            // No script expects an error between its writes, so all of them are undone.
+            let stopped = Stopped { error, is_late: false };
+            return if self.writes.is_empty() { Ok(reply) } else { Err(stopped) };
+        }
+        if is_write {
+            let Operation { database, binding, command } = operation;
+            self.writes.push(Write { after, database, binding, command: Written(command) });
+            self.charge_bytes(args)?;
+        }
+        Ok(reply)
+    }
+
+    fn charge_bytes(&mut self, args: &[Bytes]) -> Result<(), Stopped> {
+        self.bytes = args.iter().map(Bytes::len).fold(self.bytes, usize::saturating_add);
+        let limit = self.limits.bytes_max;
+        if self.bytes > limit { Err(entry_too_large(self.bytes, limit)) } else { Ok(()) }
+    }
+
+    /// With whose end goes what a command writes.
+    fn binding_of(&self, command: &Command) -> Binding {
+        if self.binding != Binding::None || self.bindings.is_empty() {
+            return self.binding;
+        }
+        let patterns = self.bindings.iter().map(|(pattern, binding)| (&**pattern, *binding));
+        made::matching(command, patterns).unwrap_or_default()
+    }
+
+    /// Executes what is no command on the keyspace, as far as scripts may.
+    fn call_port_command(&mut self, spec: &Spec, args: &[Bytes]) -> Reply {
+        match (spec.name, args) {
+            ("ping", [_]) => Reply::Text("PONG".to_owned()),
+            ("ping" | "echo", [_, text]) => Reply::Bulk(text.clone()),
+            ("select", [_, number]) => self.select(number),
+            (name, _) if name.starts_with("pubsub|") => self.pubsub.call(name, args),
+            ("time", _) => {
+                let clocks = self.keyspace.clocks();
+                let millis = clocks.instant(Deadline::Steady(self.keyspace.now)).as_millis();
+                let text = |number: u64| Reply::Bulk(number.to_string().into());
+                Reply::Array(vec![text(millis / 1_000), text(millis % 1_000 * 1_000)])
+            }
+            _ => error_reply("ERR This Redis command is not allowed from script"),
+        }
+    }
+
+    fn select(&mut self, number: &Bytes) -> Reply {
+        let number = crate::command::arguments::parse_integer(number);
+        match number.map(u8::try_from) {
+            None => Error::NotInteger.into(),
+            Some(Ok(database)) if database < DATABASES => {
+                self.database = database;
+                Reply::Ok
+            }
+            Some(_) => Error::DatabaseOutOfRange.into(),
+        }
+    }
+}
+
+fn error_reply(text: &'static str) -> Reply {
+    Error::text(text).into()
+}

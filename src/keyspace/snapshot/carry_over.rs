@@ -1,0 +1,177 @@
+//! Turns the items of a merge into requests for the winner, or into text for an operator.
+//!
+//! `merge.rs` chooses the items. Invariant: no request replaces a key or a library of the winner.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::codec;
+use crate::command::expire::Expiry;
+use crate::command::function::{FunctionCommand, Policy};
+use crate::command::settings::Setting;
+use crate::command::users::{Rules, User, UsersChange};
+use crate::command::{ClusterCommand, Command, KeyCommand, Operation, Request};
+use crate::keyspace::cost::footprint::{FUNCTION_COST, KEY_COST, cost_of};
+use crate::keyspace::edits::Item;
+use crate::keyspace::keys::dump::payload;
+use crate::keyspace::{Flags, Keyspace};
+use crate::rdb;
+
+/// A merge leaves this part of the limit free. The leader begins to evict at half of that.
+const HEADROOM_DIVISOR: u64 = 64;
+/// Maximum number of bytes of a name in a report.
+const DISPLAY_NAME_MAX: usize = 64;
+
+/// How an item gets into the winning cluster.
+#[derive(Debug)]
+pub(crate) enum Carry {
+    Request(Request),
+    /// Take the name and release it with `state`. Without a state, finish it.
+    Claim {
+        name: Bytes,
+        keep: Duration,
+        state: Option<Bytes>,
+    },
+}
+
+/// Returns the words of an `ACL SETUSER` that makes exactly this user.
+fn rules(user: &User) -> Vec<Bytes> {
+    let text = [b"reset ", &user.describe(None)[..]].concat();
+    text.split(|byte| *byte == b' ').map(Bytes::copy_from_slice).collect()
+}
+
+fn quoted(bytes: &[u8]) -> String {
+    format!("\"{}\"", bytes.escape_ascii())
+}
+
+impl Keyspace {
+    /// Returns how many bytes a merge may add without causing an eviction.
+    pub(crate) fn space_for_merge(&self) -> u64 {
+        self.state_max().map_or(u64::MAX, |limit| self.space_below(limit))
+    }
+
+    fn space_below(&self, limit: u64) -> u64 {
+        limit.saturating_sub(limit / HEADROOM_DIVISOR).saturating_sub(self.footprint().total)
+    }
+
+    /// Returns whether this state can still take an item of `yielded`, which was safe for its
+    /// earlier version `compared`.
+    pub(crate) fn admits(&self, item: &Item, yielded: &Self, compared: &Self) -> bool {
+        match item {
+            Item::Key(database, key) => {
+                !self.deletions.deleted_since(*database, key, compared.revision)
+            }
+            Item::User(name) => self.users.get(name) == compared.users.get(name),
+            Item::Library(_) | Item::Claim(_) => self.identity(item) == compared.identity(item),
+            Item::NotifyFlags => self.notify == compared.notify,
+            Item::Setting(setting) => {
+                let value = |state: &Self| state.shared.map(|it| it.in_effect.get(*setting));
+                let evicts = if *setting == Setting::StateMax {
+                    value(yielded).is_some_and(|limit| self.space_below(limit) == 0)
+                } else {
+                    *setting == Setting::EvictionPolicy && self.space_for_merge() == 0
+                };
+                value(self) == value(compared) && !evicts
+            }
+        }
+    }
+
+    /// Returns how to carry an item of this state over, and how many bytes that needs.
+    pub(crate) fn carry(&self, item: &Item) -> Option<(Carry, u64)> {
+        let (command, size): (Command, u64) = match item {
+            Item::Key(database, key) => return self.carry_key(*database, key),
+            Item::Claim(name) => {
+                let claim = self.claims.get(name);
+                let keep = claim.map_or(Duration::ZERO, |it| it.keep);
+                let carry =
+                    Carry::Claim { name: name.clone(), keep, state: self.claims.saved(name) };
+                return Some((carry, claim.map_or(0, |it| it.footprint(name))));
+            }
+            Item::User(name) => {
+                let change = match self.users.get(name) {
+                    Some(user) => UsersChange::Set(name.clone(), Rules::parse(&rules(user)).ok()?),
+                    None => UsersChange::Delete(vec![name.clone()]),
+                };
+                return Some((Carry::Request(change.into()), 0));
+            }
+            Item::Library(name) => match self.libraries.get(name) {
+                Some(library) => {
+                    let (code, policy) = (library.code.clone(), Policy::Append);
+                    let size = cost_of(library.functions.len(), FUNCTION_COST, library.size());
+                    (FunctionCommand::Load { code, policy }.into(), size)
+                }
+                None => (FunctionCommand::Delete { name: name.clone() }.into(), KEY_COST),
+            },
+            Item::Setting(setting) => {
+                let change = (*setting, self.shared?.in_effect.get(*setting));
+                (Command::Cluster(ClusterCommand::Set(vec![change])), 0)
+            }
+            Item::NotifyFlags => (Command::Cluster(ClusterCommand::Notify(self.notify?.0)), 0),
+        };
+        Some((Carry::Request(Request::One(Operation::new(0, command))), size))
+    }
+
+    fn carry_key(&self, database: u8, key: &Bytes) -> Option<(Carry, u64)> {
+        let (record, clocks) = (self.live(database, key)?, self.clocks());
+        let bytes = payload(&record.value, clocks);
+        let value = Box::new(rdb::restore(&bytes, rdb::Limits::NONE).ok()?);
+        let instant = record.deadline().map(|at| clocks.instant(at).as_millis());
+        let expiry = instant.map(|at| Expiry::At(i64::try_from(at).unwrap_or(i64::MAX)));
+        let restore = KeyCommand::Restore { key: key.clone(), value, expiry, replace: false };
+        let request = Request::One(Operation::new(database, restore.into()));
+        // The leader evicts ahead by the size of the request.
+        let size = record.footprint(key).max(cost_of(1, KEY_COST, codec::size_of(&request)));
+        Some((Carry::Request(request), size))
+    }
+
+    /// Returns an item as one line in the syntax of `redis-cli`, or `None` for a key.
+    pub(crate) fn cli_line(&self, item: &Item) -> Option<String> {
+        Some(match item {
+            Item::Key(..) => return None,
+            Item::Claim(name) => match self.claims.saved(name) {
+                Some(state) => format!("# claim {} {}", quoted(name), quoted(&state)),
+                None => format!("# claim {} is finished", quoted(name)),
+            },
+            Item::User(name) => match self.users.get(name) {
+                Some(user) => {
+                    let words: Vec<_> = rules(user).iter().map(|word| quoted(word)).collect();
+                    format!("ACL SETUSER {} {}", quoted(name), words.join(" "))
+                }
+                None => format!("ACL DELUSER {}", quoted(name)),
+            },
+            Item::Library(name) => match self.libraries.get(name) {
+                Some(library) => format!("FUNCTION LOAD REPLACE {}", quoted(&library.code)),
+                None => format!("FUNCTION DELETE {}", quoted(name)),
+            },
+            Item::Setting(setting) => {
+                format!(
+                    "QUORATE.SET {} \"{}\"",
+                    setting.name(),
+                    self.shared?.in_effect.show(*setting)
+                )
+            }
+            Item::NotifyFlags => {
+                format!(
+                    "CONFIG SET notify-keyspace-events \"{}\"",
+                    Flags::from_bits(self.notify?.0)
+                )
+            }
+        })
+    }
+}
+
+impl fmt::Display for Item {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, name): (_, &[u8]) = match self {
+            Self::User(name) => ("user ", name),
+            Self::Setting(setting) => ("setting ", setting.key().as_bytes()),
+            Self::NotifyFlags => ("setting ", b"notify-keyspace-events"),
+            Self::Library(name) => ("library ", name),
+            Self::Key(_, name) => ("", name),
+            Self::Claim(name) => ("claim ", name),
+        };
+        write!(f, "{kind}'{}'", name.get(..DISPLAY_NAME_MAX).unwrap_or(name).escape_ascii())
+    }
+}

@@ -1,0 +1,41 @@
+//! Counts hits, misses and expired keys, for `INFO`.
+//!
+//! `consensus/replica/state.rs` sums them for the node. Invariant: they are not replicated, and no reply of a logged command depends
+//! on them.
+
+use std::ops::AddAssign;
+
+use super::Keyspace;
+
+/// What reads and entries have come across.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct KeyStats {
+    /// Keys that a read has looked for and found.
+    pub(crate) hits: u64,
+    /// Keys that a read has looked for in vain.
+    pub(crate) misses: u64,
+    /// Keys that were removed because their time had passed.
+    pub(crate) expired: u64,
+}
+
+impl KeyStats {
+    /// One key that a read has looked for.
+    pub(super) const fn lookup(is_hit: bool) -> Self {
+        Self { hits: is_hit as u64, misses: !is_hit as u64, expired: 0 }
+    }
+}
+
+impl AddAssign for KeyStats {
+    fn add_assign(&mut self, other: Self) {
+        self.hits += other.hits;
+        self.misses += other.misses;
+        self.expired += other.expired;
+    }
+}
+
+impl Keyspace {
+    /// Takes the counts of the entries since the last call.
+    pub(crate) fn take_stats(&mut self) -> KeyStats {
+        std::mem::take(&mut self.notifications.stats)
+    }
+}

@@ -1,0 +1,23 @@
+//! The streams to which a log entry has appended, so that the node can wake their blocked readers.
+//!
+//! Not part of the state. Invariant: every stream with a new entry is covered, by name or by the
+//! mark for all streams.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+/// Streams that may have new entries.
+#[derive(Debug, Default)]
+pub struct Grown {
+    /// Their databases and keys.
+    pub keys: BTreeSet<(u8, Bytes)>,
+    /// Whether any stream may have some.
+    pub is_any: bool,
+}
+
+impl Grown {
+    pub(in crate::keyspace) fn insert(&mut self, database: u8, key: &Bytes) {
+        self.keys.insert((database, key.clone()));
+    }
+}

@@ -1,0 +1,163 @@
+//! Questions from one Redis port to all others of the cluster, such as `CLIENT LIST`.
+//!
+//! ```text
+//! question: the words of a command, then the end of the stream          answer: what the node's ports say, then the end
+//! ```
+//!
+//! Carries them on byte streams, which no Redis client can open. The ports give them their meaning. Invariants: answers are bounded
+//! in size and time; a node that is left out for its silence is logged.
+
+use std::fmt;
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::Node;
+use crate::codec;
+use crate::ids::NodeId;
+use crate::tunnel::{self, ByteStream, Listener};
+
+const SERVICE: &[u8] = b"quorate.clients";
+const QUERY_BYTES_MAX: u64 = 256 * 1024;
+/// How many questions are answered at once. Further ones wait.
+const CONCURRENT_QUERIES_MAX: usize = 16;
+/// How long a node may be silent, and how long a whole exchange may take.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A port that answers questions about its clients.
+pub(crate) trait ClientQueryHandler: Send + Sync {
+    /// Gives whole lines; none for a question that it does not know.
+    fn answer<'a>(&'a self, words: &'a [Bytes]) -> BoxFuture<'a, String>;
+}
+
+/// The ports of this node. None until the first one has opened.
+#[derive(Default)]
+pub(super) struct QueryHandlers(Mutex<Option<Vec<Weak<dyn ClientQueryHandler>>>>);
+
+impl fmt::Debug for QueryHandlers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Attendants")
+    }
+}
+
+impl Node {
+    /// Lets a port answer questions for as long as it lives.
+    pub(crate) fn add_query_handler(&self, port: Weak<dyn ClientQueryHandler>) {
+        let mut ports = self.0.ports.query_handlers.0.lock();
+        let ports = ports.get_or_insert_with(|| {
+            match self.listen(SERVICE) {
+                Ok(listener) => drop(tokio::spawn(accept(self.clone(), listener))),
+                Err(error) => tracing::warn!(%error, "other nodes cannot list this node's clients"),
+            }
+            Vec::new()
+        });
+        ports.retain(|port| port.strong_count() > 0);
+        ports.push(port);
+    }
+
+    /// Joins the answers of all ports but `asker`. Stops reading once they exceed `bytes_max`.
+    pub(crate) async fn query_other_ports(
+        &self,
+        origin: &dyn ClientQueryHandler,
+        words: &[Bytes],
+        bytes_max: usize,
+    ) -> Vec<u8> {
+        let mut answers = self.query_local_ports(words, Some(origin)).await.into_bytes();
+        let (query, budget) = (codec::encode(&words), AtomicUsize::new(bytes_max));
+        let others = self.live_peers();
+        let send = |node: &NodeId| timeout(QUERY_TIMEOUT, self.query_node(*node, &query, &budget));
+        for (node, answer) in others.iter().zip(join_all(others.iter().map(send)).await) {
+            match answer.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(answer) => answers.extend(answer),
+                Err(error) => {
+                    tracing::warn!(%node, %error, "a CLIENT command left out the clients of a node that did not answer");
+                }
+            }
+        }
+        answers
+    }
+
+    /// The other nodes that have a session and are not known to be dead.
+    pub(super) fn live_peers(&self) -> Vec<NodeId> {
+        let dead = self.consensus().dead().borrow().clone();
+        let sessions = self.consensus().sessions();
+        let mut nodes: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
+        nodes.retain(|node| *node != self.id() && !dead.contains(node));
+        nodes
+    }
+
+    async fn query_node(
+        &self,
+        node: NodeId,
+        query: &[u8],
+        budget: &AtomicUsize,
+    ) -> io::Result<Vec<u8>> {
+        let mut stream = match timeout(IDLE_TIMEOUT, self.connect(node, SERVICE)).await? {
+            Ok(stream) => stream,
+            // It has no Redis port, or runs release 0.2.0.
+            Err(tunnel::Error::Refused(_)) => return Ok(Vec::new()),
+            Err(error @ tunnel::Error::Unreachable(_)) => return Err(io::Error::other(error)),
+        };
+        stream.write_all(query).await?;
+        stream.shutdown().await?;
+        let mut answer = Vec::new();
+        loop {
+            let count = timeout(IDLE_TIMEOUT, stream.read_buf(&mut answer)).await??;
+            let spend = |budget: usize| budget.checked_sub(count);
+            if count == 0 || budget.try_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_err()
+            {
+                return Ok(answer);
+            }
+        }
+    }
+
+    async fn query_local_ports(
+        &self,
+        words: &[Bytes],
+        except: Option<&dyn ClientQueryHandler>,
+    ) -> String {
+        let ports = self.0.ports.query_handlers.0.lock().clone().unwrap_or_default();
+        let mut answers = String::new();
+        for port in ports {
+            if let Some(port) = port.upgrade()
+                && !except.is_some_and(|origin| std::ptr::addr_eq(origin, Arc::as_ptr(&port)))
+            {
+                answers += &port.answer(words).await;
+            }
+        }
+        answers
+    }
+}
+
+async fn accept(node: Node, mut listener: Listener) {
+    let permits = Arc::new(Semaphore::new(CONCURRENT_QUERIES_MAX));
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await
+        && let Some(stream) = listener.accept().await
+    {
+        let node = node.clone();
+        tokio::spawn(async move {
+            // Longer than the caller waits, so that it never takes half an answer for a whole one.
+            let result = timeout(QUERY_TIMEOUT * 2, serve_query(&node, stream)).await;
+            if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                tracing::warn!(%error, "another node did not get its answer about this node's clients");
+            }
+            drop(permit);
+        });
+    }
+}
+
+async fn serve_query(node: &Node, mut stream: ByteStream) -> io::Result<()> {
+    let mut query = Vec::new();
+    (&mut stream).take(QUERY_BYTES_MAX).read_to_end(&mut query).await?;
+    let words: Vec<Bytes> = codec::decode(&query).map_err(io::Error::other)?;
+    stream.write_all(node.query_local_ports(&words, None).await.as_bytes()).await
+}

@@ -1,0 +1,110 @@
+//! Counts the other nodes that have this node's writes, for `WAIT`.
+//!
+//! Asks each node how far it has applied the log, until enough have come far enough. Invariant: a node counts only by its own
+//! answer, in the same incarnation of the cluster, and while it is not known to be gone.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::{Node, POSITION_QUERY, REPORT_QUERY};
+use crate::ids::{FormationId, NodeId};
+
+/// The first and the longest pause before a node is asked again. Members are also looked at again after the longest.
+const BACKOFF_MIN: Duration = Duration::from_millis(1);
+const BACKOFF_MAX: Duration = Duration::from_millis(100);
+
+/// A place in the log: the incarnation as text, and an index.
+pub(super) type Position = (String, u64);
+
+impl Node {
+    /// How far this node has applied the log; none between two incarnations.
+    pub(super) fn position(&self) -> Option<Position> {
+        let consensus = self.consensus();
+        let formation = consensus.formation().filter(|_| !consensus.is_between_clusters())?;
+        let applied = consensus.applied_index();
+        (consensus.formation() == Some(formation)).then(|| (formation.to_string(), applied))
+    }
+
+    /// Waits until `wanted` other nodes have applied every write that this node has answered, or until `stop`; gives how many have.
+    /// With none wanted, it counts those that have them within 100 ms.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub(crate) async fn wait_for_replicas(
+        &self,
+        wanted: usize,
+        stop: impl Future<Output = ()>,
+    ) -> usize {
+        let Some(formation) = self.consensus().formation() else { return 0 };
+        let (index, started) = (self.consensus().progress().written(), Instant::now());
+        let voters = self.consensus().status().voters;
+        let (mut polled, mut confirmed) = (BTreeSet::new(), BTreeSet::new());
+        let (mut polls, mut stop, mut is_stopped) = (FuturesUnordered::new(), pin!(stop), false);
+        loop {
+            // The writes may not have survived.
+            if self.consensus().formation() != Some(formation) {
+                return 0;
+            }
+            let mut others = self.live_peers();
+            polled.retain(|node| others.contains(node));
+            confirmed.retain(|node| polled.contains(node));
+            let is_late = started.elapsed() >= BACKOFF_MAX;
+            let required = if wanted == 0 { others.len() } else { wanted };
+            if is_stopped || confirmed.len() >= required || (wanted == 0 && is_late) {
+                return confirmed.len();
+            }
+            // A large fleet is not asked for what the voters can give.
+            if !is_late && required < voters.len() {
+                others.retain(|node| voters.contains(node));
+            }
+            others.retain(|node| polled.insert(*node));
+            polls.extend(others.into_iter().map(|node| self.poll_replica(node, formation, index)));
+            tokio::select! {
+                biased;
+                Some(replica) = polls.next() => confirmed.extend(replica),
+                () = &mut stop => is_stopped = true,
+                () = sleep(BACKOFF_MAX) => {}
+            }
+        }
+    }
+
+    /// Gives the node once it has the entry, or none once it is gone.
+    async fn poll_replica(
+        &self,
+        node: NodeId,
+        formation: FormationId,
+        index: u64,
+    ) -> Option<NodeId> {
+        let (formation, mut backoff) = (formation.to_string(), BACKOFF_MIN);
+        loop {
+            let position = self.position_of(node).await;
+            if position.is_some_and(|(reported, applied)| reported == formation && applied >= index)
+            {
+                return Some(node);
+            }
+            sleep(backoff).await;
+            backoff = BACKOFF_MAX.min(backoff * 2);
+            if !self.live_peers().contains(&node) {
+                return None;
+            }
+        }
+    }
+
+    async fn position_of(&self, node: NodeId) -> Option<Position> {
+        if let Ok(answer) = self.query_one(node, POSITION_QUERY).await {
+            return serde_json::from_str(answer.get()).ok()?;
+        }
+        // Release 0.2.0 tells its index only in its report, and its incarnation by gossip.
+        let formation = self.0.membership.view().get(&node)?.facts.formation?;
+        let report: Value =
+            serde_json::from_str(self.query_one(node, REPORT_QUERY).await.ok()?.get()).ok()?;
+        let applied = report.pointer("/raft/applied")?.as_u64()?;
+        (report.get("state")? == "ready").then(|| (formation.to_string(), applied))
+    }
+}

@@ -1,0 +1,190 @@
+//! Prepares a request whose scripts may call `PUBSUB`, and asks all nodes for what they want to know.
+//!
+//! `command/subscribers.rs` describes the exchange. Only the caller of that request waits for the
+//! other nodes. Invariants: each answer was gathered after the request came; a script never hears
+//! that no subscriber listens while a node has not answered.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Error, Node};
+use crate::codec;
+use crate::command::subscribers::{BYTES_MAX, Question, SubscribersCommand};
+use crate::command::{self, Command, Level, Operation, Reply, Request, ScriptCommand};
+use crate::pubsub::Kind;
+
+/// How often a request is run at most. Each run can find questions that depend on the answers before.
+const RUNS_MAX: usize = 8;
+/// How long to wait before nodes that did not answer are asked again.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+fn scripts(request: &Request) -> impl Iterator<Item = &ScriptCommand> {
+    let operations = match request {
+        Request::One(operation) => std::slice::from_ref(operation),
+        Request::Transaction { operations, .. } => operations.as_slice(),
+    };
+    operations.iter().filter_map(|operation| {
+        if let Command::Script(command) = &operation.command { Some(command) } else { None }
+    })
+}
+
+const fn kind(is_sharded: bool) -> Kind {
+    if is_sharded { Kind::Sharded } else { Kind::Channel }
+}
+
+/// The request of one caller that may ask, from run to run.
+#[derive(Debug, Default)]
+pub(super) struct PubSubExchange {
+    /// It, while it is being written.
+    in_flight: Option<Request>,
+    answers: Vec<(Question, Reply)>,
+    runs: usize,
+    /// When its time is up. The caller's own deadline moves on with each run.
+    deadline: Option<Instant>,
+}
+
+impl PubSubExchange {
+    /// Leaves in `requests` what is written next, and gives the rest. A request that may ask goes alone, between its marks.
+    pub(super) fn split_off(
+        &mut self,
+        node: &Node,
+        requests: &mut Vec<Request>,
+        batch_len: fn(&[Request]) -> usize,
+    ) -> Vec<Request> {
+        let plain_len = if self.runs > 0 { 0 } else { node.plain_prefix_len(requests) };
+        if plain_len > 0 {
+            return requests.split_off(batch_len(&requests[..plain_len]));
+        }
+        let rest = requests.split_off(1);
+        let marker = |marker: SubscribersCommand| Request::One(Operation::new(0, marker.into()));
+        self.in_flight = requests.first().cloned();
+        requests.insert(0, marker(SubscribersCommand::Begin(self.answers.clone())));
+        requests.push(marker(SubscribersCommand::End));
+        rest
+    }
+
+    /// Tells whether the last three replies are those of such a request and its marks.
+    pub(super) const fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    /// Leaves one of those replies. Or it answers the leader's questions, and puts the request before the `later` ones again.
+    pub(super) async fn finish_run(
+        &mut self,
+        node: &Node,
+        rest: &mut Vec<Request>,
+        replies: &mut Vec<Result<Reply, Error>>,
+        deadline: Instant,
+    ) {
+        let (_end, mut reply, begin) = (replies.pop(), replies.pop(), replies.pop());
+        if let Some(Ok(Reply::Bulk(questions))) = begin {
+            let Err(reason) = self.gather_answers(node, &questions, deadline).await else {
+                rest.splice(..0, self.in_flight.take());
+                return;
+            };
+            let text = format!("{reason}; the script had no effect");
+            reply = Some(Ok(command::Error::Text(text.into()).into()));
+        }
+        replies.extend(reply);
+        *self = Self::default();
+    }
+
+    async fn gather_answers(
+        &mut self,
+        node: &Node,
+        questions: &[u8],
+        deadline: Instant,
+    ) -> Result<(), String> {
+        self.runs = self.runs.saturating_add(1);
+        if self.runs >= RUNS_MAX {
+            return Err(format!(
+                "ERR the script has new questions for PUBSUB in each of {RUNS_MAX} runs"
+            ));
+        }
+        let questions: Vec<Question> =
+            codec::decode(questions).map_err(|error| format!("ERR {error}"))?;
+        let deadline = *self.deadline.get_or_insert(deadline);
+        let gathered = timeout_at(deadline, node.query_subscribers(&questions)).await;
+        let timed_out = "TRYAGAIN a node did not answer the script's PUBSUB in time";
+        self.answers.extend(gathered.map_err(|_| timed_out.to_owned())?);
+        let size = codec::size_of(&self.answers);
+        if size > BYTES_MAX {
+            return Err(format!(
+                "ERR PUBSUB gives the script {size} bytes, which exceeds the limit of {BYTES_MAX} bytes"
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Node {
+    /// How many requests come before the first one that may call `PUBSUB`.
+    fn plain_prefix_len(&self, requests: &[Request]) -> usize {
+        // After a load, this node does not know a function's code yet.
+        let mut is_after_load = false;
+        let mut may_query = |command: &ScriptCommand| {
+            is_after_load |= matches!(command, ScriptCommand::Function(it) if it.needs_lua());
+            let ScriptCommand::Run(run) = command else { return false };
+            let is_unknown = is_after_load && run.function().is_some();
+            self.consensus().with_state(|state| {
+                state.level() >= Level::V0_3 && (is_unknown || state.may_ask_pubsub(run))
+            })
+        };
+        let first = requests.iter().position(|request| scripts(request).any(&mut may_query));
+        first.unwrap_or(requests.len())
+    }
+
+    /// Asks until the answers can be trusted.
+    async fn query_subscribers(&self, questions: &[Question]) -> Vec<(Question, Reply)> {
+        self.ready().await;
+        loop {
+            if let Some(answers) = self.try_query_subscribers(questions).await {
+                return answers;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// None if a node has not answered, unless the others show that each channel has a subscriber.
+    async fn try_query_subscribers(
+        &self,
+        questions: &[Question],
+    ) -> Option<Vec<(Question, Reply)>> {
+        let (mut answers, mut to_count) = (Vec::new(), [Vec::new(), Vec::new()]);
+        for question in questions {
+            let answer = match question {
+                Question::Count { is_sharded, channel } => {
+                    to_count[usize::from(*is_sharded)].push(channel.clone());
+                    continue;
+                }
+                Question::Channels { is_sharded, pattern } => {
+                    let names = self.pubsub().all_names(kind(*is_sharded), pattern.clone()).await?;
+                    Reply::Array(names.into_iter().map(Reply::Bulk).collect())
+                }
+                Question::Patterns => {
+                    Reply::count(self.pubsub().all_names(Kind::Pattern, None).await?.len())
+                }
+            };
+            answers.push((question.clone(), answer));
+            // The caller refuses so much.
+            if codec::size_of(&answers) > BYTES_MAX {
+                return Some(answers);
+            }
+        }
+        for (is_sharded, channels) in [false, true].into_iter().zip(to_count) {
+            if channels.is_empty() {
+                continue;
+            }
+            let counts = self.pubsub().listeners(kind(is_sharded), channels.clone()).await;
+            for (channel, tally) in channels.into_iter().zip(counts) {
+                if tally.count == 0 && !tally.is_whole {
+                    return None;
+                }
+                let count = Reply::Integer(tally.count.try_into().unwrap_or(i64::MAX));
+                answers.push((Question::Count { is_sharded, channel }, count));
+            }
+        }
+        Some(answers)
+    }
+}

@@ -1,0 +1,264 @@
+//! Carries out the interest table's actions: sends frames, resolves waiting subscriptions, and
+//! reports possible losses.
+//!
+//! Invariant: a graft or its acknowledgement is either queued on its stream, or the stream is
+//! broken.
+
+use std::sync::Arc;
+
+use tokio::sync::{Notify, oneshot};
+
+use super::{Action, Event, Name, Ticket};
+use crate::ids::NodeId;
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::peers::arrivals::{Gap, SequenceError, StreamId};
+use crate::pubsub::peers::outbox::Outbox;
+use crate::pubsub::peers::wire::{self, Control, Hello};
+use crate::pubsub::subscribers::table::SubscriberId;
+use crate::pubsub::{Cause, Kind};
+
+/// The way back of the stream that is heard from one publisher.
+#[derive(Debug)]
+pub(crate) struct ReturnPath {
+    pub(crate) outbox: Arc<Outbox>,
+    /// Told when a graft is under way.
+    pub(crate) graft_queued: Notify,
+}
+
+impl ReturnPath {
+    /// Makes one in which `space` bytes of answers may wait.
+    pub(crate) fn new(capacity: u64) -> Self {
+        Self { outbox: Arc::new(Outbox::new(capacity)), graft_queued: Notify::new() }
+    }
+}
+
+/// What a peer has said and must not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ProtocolError {
+    #[error("a frame that a listener does not send here")]
+    UnexpectedFrame,
+    #[error("{found} names in one frame exceed the limit of {}", wire::NAMES_MAX)]
+    TooManyNames { found: usize },
+    #[error("name of {size} bytes in a prune or graft exceeds name_max of {limit} bytes")]
+    NameTooLong { size: u64, limit: u64 },
+    #[error("a pattern in a prune or graft")]
+    Pattern,
+    #[error("acknowledgement of graft {0}, which is not under way")]
+    UnknownGraft(u64),
+    #[error("no room for an acknowledgement")]
+    NoSpace,
+}
+
+/// Judges the names that a peer has sent.
+pub(crate) fn check_names(names: &[Name], limit: u64) -> Result<(), ProtocolError> {
+    if names.len() > wire::NAMES_MAX {
+        return Err(ProtocolError::TooManyNames { found: names.len() });
+    }
+    for (kind, channel) in names {
+        let size = channel.len() as u64;
+        match kind {
+            Kind::Pattern => return Err(ProtocolError::Pattern),
+            Kind::Channel | Kind::Sharded if size > limit => {
+                return Err(ProtocolError::NameTooLong { size, limit });
+            }
+            Kind::Channel | Kind::Sharded => {}
+        }
+    }
+    Ok(())
+}
+
+impl State {
+    /// Carries out what the interest table has decided. Gives what is for the caller: the ticket of a subscription, and the names
+    /// that are to be pruned on the stream that it reads.
+    pub(crate) fn execute(&mut self, actions: Vec<Action>) -> Result<Outcome, ProtocolError> {
+        let mut outcome = Outcome::default();
+        for action in actions {
+            match action {
+                Action::Acknowledge { peer, id } => self.acknowledge(peer, id)?,
+                Action::Prune { name, .. } => outcome.prunes.push(name),
+                Action::Graft { publisher, id, names } => self.graft(publisher, id, names),
+                Action::Wait(ticket) => outcome.ticket = Some(ticket),
+                Action::Resolved(ticket) => {
+                    if let Some(done) = self.graft_waiters.remove(&ticket) {
+                        // The waiter may have gone.
+                        let _cancelled = done.send(());
+                    }
+                }
+                Action::ReportLoss { subscriber, publisher } => {
+                    if let Some(listener) = self.table.listener(subscriber) {
+                        listener.queue.report_loss(Cause::Link { publisher }, None);
+                    }
+                }
+                Action::Refuse { id, .. } => return Err(ProtocolError::UnknownGraft(id)),
+            }
+        }
+        Ok(outcome)
+    }
+
+    fn acknowledge(&self, peer: NodeId, id: u64) -> Result<(), ProtocolError> {
+        let peer_stream = self.peer_streams.get(&peer).ok_or(ProtocolError::NoSpace)?;
+        let control = Control::Grafted { attempt: peer_stream.attempt, id };
+        if peer_stream.outbox.push_urgent(&control) { Ok(()) } else { Err(ProtocolError::NoSpace) }
+    }
+
+    fn graft(&self, publisher: NodeId, id: u64, names: Vec<Name>) {
+        let Some(path) = self.return_paths.get(&publisher) else { return };
+        if path.outbox.push_control(&Control::Graft { id, names }) {
+            path.graft_queued.notify_one();
+        } else {
+            // The stream ends, and with it the wait.
+            path.outbox.discard();
+        }
+    }
+
+    /// Takes in what happened to the interest, where no peer is to blame and nothing is left to the caller.
+    pub(crate) fn update_interest(&mut self, event: Event<'_>) {
+        let actions = self.interest.handle(event);
+        // Such events neither acknowledge nor refuse anything.
+        let _outcome = self.execute(actions);
+    }
+
+    /// Tells every subscriber that messages from a publisher are missing.
+    pub(crate) fn report_gap(&self, publisher: NodeId, gap: Option<Gap>) {
+        let Some(Gap { count }) = gap else { return };
+        let cause = Cause::Link { publisher };
+        self.table.active().for_each(|listener| listener.queue.report_loss(cause, count));
+    }
+
+    /// Begins to hear a stream.
+    pub(crate) fn open(
+        &mut self,
+        publisher: NodeId,
+        hello: Hello,
+        path: &Arc<ReturnPath>,
+    ) -> Result<StreamId, SequenceError> {
+        let (stream, gap) = self.arrivals.open(publisher, hello)?;
+        self.return_paths.insert(publisher, Arc::clone(path));
+        self.report_gap(publisher, gap);
+        self.update_interest(Event::Opened(publisher));
+        Ok(stream)
+    }
+
+    /// Notes that a stream has ended.
+    pub(crate) fn close(&mut self, publisher: NodeId, stream: StreamId, is_clean: bool) {
+        if self.arrivals.check(publisher, stream).is_err() {
+            return;
+        }
+        self.return_paths.remove(&publisher);
+        self.update_interest(Event::Closed { publisher, is_clean });
+        self.arrivals.close(publisher, stream, is_clean);
+        if !self.peer_streams.contains_key(&publisher) {
+            self.forget(publisher);
+        }
+    }
+
+    /// Forgets an unlinked peer, unless its incoming stream is still open.
+    pub(crate) fn forget(&mut self, publisher: NodeId) {
+        let gap = self.arrivals.forget(publisher);
+        self.report_gap(publisher, gap);
+        self.update_interest(Event::Forgotten(publisher));
+    }
+
+    /// Tells every subscriber that publishers unknown to this node may have come and gone.
+    pub(crate) fn report_unknown_losses(&self) {
+        self.table.active().for_each(|listener| listener.queue.report_loss(Cause::Links, None));
+    }
+
+    /// Takes in a subscription that has just been put into the table; gives what it has to wait for.
+    pub(crate) fn on_subscribed(
+        &mut self,
+        subscriber: SubscriberId,
+        kind: Kind,
+        name: &[u8],
+    ) -> Option<(Ticket, oneshot::Receiver<()>)> {
+        if self.is_stopped {
+            return None;
+        }
+        let actions = self.interest.handle(Event::Subscribed { subscriber, kind, name });
+        let ticket = self.execute(actions).ok()?.ticket?;
+        let (done_tx, done) = oneshot::channel();
+        self.graft_waiters.insert(ticket, done_tx);
+        Some((ticket, done))
+    }
+
+    /// Takes in a message that reached no subscriber; adds what is to be pruned at its publisher to `prunes`, which are to be
+    /// said under the same lock.
+    pub(crate) fn on_unwanted(
+        &mut self,
+        publisher: NodeId,
+        (kind, channel): (Kind, &[u8]),
+        is_awaited: bool,
+        prunes: &mut Vec<Name>,
+    ) {
+        if self.is_wanted(kind, channel) {
+            return;
+        }
+        let actions = self.interest.handle(if is_awaited {
+            Event::UnwantedUrgent { publisher, kind, channel }
+        } else {
+            Event::Unwanted { publisher, kind, channel }
+        });
+        if actions.iter().any(|action| matches!(action, Action::Graft { .. })) {
+            // What is to be grafted may be among them: said behind its graft, a prune would hold
+            // though this node has no note of it.
+            self.prune(publisher, std::mem::take(prunes));
+        }
+        // Such an event neither acknowledges nor refuses anything.
+        let outcome = self.execute(actions).unwrap_or_default();
+        prunes.extend(outcome.prunes);
+    }
+
+    /// Says to a publisher what no subscriber here listens to. To be called under the lock in which that was found, so that
+    /// no graft overtakes it.
+    pub(crate) fn prune(&self, publisher: NodeId, names: Vec<Name>) {
+        if !names.is_empty()
+            && let Some(path) = self.return_paths.get(&publisher)
+        {
+            // One that has no space leaves the publisher sending.
+            let _full = path.outbox.push_control(&Control::Prune { names });
+        }
+    }
+
+    /// Tells whether a subscriber here listens to a channel.
+    fn is_wanted(&self, kind: Kind, channel: &[u8]) -> bool {
+        let mut is_wanted = false;
+        self.table.matching(kind, channel, |_| is_wanted = true);
+        is_wanted
+    }
+}
+
+/// What is left to the caller of [`State::carry_out`].
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    pub(crate) ticket: Option<Ticket>,
+    pub(crate) prunes: Vec<Name>,
+}
+
+/// The wait until a subscription is in effect. Dropped, it is not waited for any more.
+#[derive(Debug)]
+pub(crate) struct GraftWait {
+    hub: Arc<Hub>,
+    ticket: Ticket,
+    done: oneshot::Receiver<()>,
+}
+
+impl GraftWait {
+    pub(crate) fn new(hub: &Arc<Hub>, (ticket, done): (Ticket, oneshot::Receiver<()>)) -> Self {
+        Self { hub: Arc::clone(hub), ticket, done }
+    }
+
+    /// Waits for it.
+    pub(crate) async fn wait(&mut self) {
+        // The sender is dropped when this node stops, and then nothing is to be waited for.
+        let _stopped = (&mut self.done).await;
+    }
+}
+
+impl Drop for GraftWait {
+    fn drop(&mut self) {
+        let mut state = self.hub.state();
+        if state.graft_waiters.remove(&self.ticket).is_some() {
+            state.update_interest(Event::Cancelled(self.ticket));
+        }
+    }
+}

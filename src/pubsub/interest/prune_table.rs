@@ -1,0 +1,455 @@
+//! The subscriber's side: what this node has pruned at which publisher, and its pending grafts.
+//!
+//! Invariant: a note is removed only when its publisher certainly no longer withholds the channel:
+//! on a graft's acknowledgement, on a newer stream, or when the publisher ends.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use bytes::Bytes;
+
+use super::{Action, Limits, Name, Ticket};
+use crate::command::glob;
+use crate::ids::NodeId;
+use crate::pubsub::Kind;
+use crate::pubsub::peers::wire;
+use crate::pubsub::subscribers::table::SubscriberId;
+
+/// After how many times as many unwanted messages a publisher that goes on is told again: it has forgotten.
+const PRUNE_RESEND_FACTOR: u32 = 64;
+/// The share of the notes that makes space when there is none.
+const EVICTION_DIVISOR: usize = 64;
+
+/// What is pruned where.
+#[derive(Debug, Default)]
+pub(super) struct PruneTable {
+    channels: BTreeMap<Bytes, Vec<PruneRecord>>,
+    sharded: BTreeMap<Bytes, Vec<PruneRecord>>,
+    /// Invariant: how many notes there are.
+    len: usize,
+    /// Invariant: the sum of the names' lengths, each once.
+    bytes: u64,
+    publishers: BTreeMap<NodeId, Publisher>,
+    /// The grafts that were not acknowledged, by their ids. Invariant: every name in one has a note that says so.
+    grafts: BTreeMap<u64, Graft>,
+    /// How many grafts each ticket waits for.
+    tickets: BTreeMap<Ticket, usize>,
+    /// The last number given to a graft or a ticket.
+    last_number: u64,
+    /// Where making space goes on.
+    eviction_cursor: Option<Name>,
+}
+
+/// That one publisher was told not to send a channel.
+#[derive(Clone, Copy, Debug)]
+struct PruneRecord {
+    publisher: NodeId,
+    /// The graft of it that is under way.
+    graft: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Publisher {
+    is_open: bool,
+    /// How many notes there are about it.
+    prunes: u64,
+    /// How many grafts it was asked for.
+    grafts: u64,
+    /// Who subscribed to something it may withhold, or waited for it, while its stream was broken.
+    to_notify: BTreeSet<SubscriberId>,
+}
+
+#[derive(Debug)]
+struct Graft {
+    publisher: NodeId,
+    names: Vec<Name>,
+    tickets: Vec<Ticket>,
+    subscribers: BTreeSet<SubscriberId>,
+}
+
+impl PruneTable {
+    const fn map(&self, kind: Kind) -> &BTreeMap<Bytes, Vec<PruneRecord>> {
+        match kind {
+            Kind::Channel | Kind::Pattern => &self.channels,
+            Kind::Sharded => &self.sharded,
+        }
+    }
+
+    const fn map_mut(&mut self, kind: Kind) -> &mut BTreeMap<Bytes, Vec<PruneRecord>> {
+        match kind {
+            Kind::Channel | Kind::Pattern => &mut self.channels,
+            Kind::Sharded => &mut self.sharded,
+        }
+    }
+
+    const fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// A newer stream withholds nothing; this node cannot know what an earlier, broken one
+    /// withheld.
+    pub(super) fn on_opened(&mut self, publisher: NodeId) -> Vec<Action> {
+        self.remove_records(publisher);
+        let mut actions = Vec::new();
+        for id in self.grafts_of(publisher) {
+            self.finish_graft(id, &mut actions);
+        }
+        let entry = self.publishers.entry(publisher).or_default();
+        entry.is_open = true;
+        let to_notify = std::mem::take(&mut entry.to_notify);
+        actions.extend(
+            to_notify.into_iter().map(|subscriber| Action::ReportLoss { subscriber, publisher }),
+        );
+        actions
+    }
+
+    pub(super) fn on_closed(&mut self, publisher: NodeId, is_clean: bool) -> Vec<Action> {
+        let mut actions = Vec::new();
+        if is_clean {
+            self.remove_records(publisher);
+            self.publishers.remove(&publisher);
+        }
+        for id in self.grafts_of(publisher) {
+            let Some(graft) = self.finish_graft(id, &mut actions) else { continue };
+            let Some(entry) = self.publishers.get_mut(&publisher) else { continue };
+            for subscriber in graft.subscribers {
+                if entry.to_notify.insert(subscriber) {
+                    actions.push(Action::ReportLoss { subscriber, publisher });
+                }
+            }
+            graft.names.iter().for_each(|name| self.set_graft(publisher, name, None));
+        }
+        if let Some(entry) = self.publishers.get_mut(&publisher) {
+            entry.is_open = false;
+        }
+        actions
+    }
+
+    pub(super) fn on_forgotten(&mut self, publisher: NodeId) {
+        if self.publishers.get(&publisher).is_some_and(|entry| !entry.is_open) {
+            self.remove_records(publisher);
+            self.publishers.remove(&publisher);
+        }
+    }
+
+    pub(super) fn on_acknowledged(&mut self, publisher: NodeId, id: u64) -> Vec<Action> {
+        let mut actions = Vec::new();
+        if self.grafts.get(&id).is_none_or(|graft| graft.publisher != publisher) {
+            return vec![Action::Refuse { publisher, id }];
+        }
+        if let Some(graft) = self.finish_graft(id, &mut actions) {
+            graft.names.iter().for_each(|name| self.remove_record(publisher, name));
+        }
+        actions
+    }
+
+    /// Notes that a publisher is told not to send a channel, after `times` as many unwanted messages as it takes.
+    pub(super) fn on_unwanted(
+        &mut self,
+        limits: Limits,
+        publisher: NodeId,
+        (kind, channel): (Kind, &[u8]),
+        times: u32,
+    ) -> Vec<Action> {
+        if !self.publishers.get(&publisher).is_some_and(|entry| entry.is_open) {
+            return Vec::new();
+        }
+        let records = self.map(kind).get(channel);
+        let record =
+            records.and_then(|records| records.iter().find(|record| record.publisher == publisher));
+        let prune = || {
+            let name = (kind, Bytes::copy_from_slice(channel));
+            vec![Action::Prune { publisher, name }]
+        };
+        match record {
+            Some(PruneRecord { graft: None, .. }) if times.is_multiple_of(PRUNE_RESEND_FACTOR) => {
+                return prune();
+            }
+            Some(_) => return Vec::new(),
+            None => {}
+        }
+        let added = if records.is_some() { 0 } else { channel.len() as u64 };
+        if self.len >= limits.prunes || self.bytes.saturating_add(added) > limits.bytes {
+            return self.make_space();
+        }
+        let actions = prune();
+        let records = self.map_mut(kind).entry(Bytes::copy_from_slice(channel)).or_default();
+        records.push(PruneRecord { publisher, graft: None });
+        self.len += 1;
+        self.bytes += added;
+        if let Some(entry) = self.publishers.get_mut(&publisher) {
+            entry.prunes += 1;
+        }
+        actions
+    }
+
+    /// Grafts some channels that no subscriber waits for, unless that is under way.
+    fn make_space(&mut self) -> Vec<Action> {
+        if self
+            .grafts
+            .values()
+            .any(|graft| graft.tickets.is_empty() && graft.subscribers.is_empty())
+        {
+            return Vec::new();
+        }
+        let names = self.channels.len() + self.sharded.len();
+        let count = self.len.div_ceil(EVICTION_DIVISOR).min(names);
+        let from = self.eviction_cursor.take();
+        let mut chosen: BTreeMap<NodeId, Vec<Name>> = BTreeMap::new();
+        let mut last = None;
+        for (name, records) in self.iter_after(from).take(count) {
+            for record in records {
+                let is_open =
+                    self.publishers.get(&record.publisher).is_some_and(|entry| entry.is_open);
+                if is_open && record.graft.is_none() {
+                    chosen.entry(record.publisher).or_default().push(name.clone());
+                }
+            }
+            last = Some(name);
+        }
+        self.eviction_cursor = last;
+        let mut actions = Vec::new();
+        for (publisher, names) in chosen {
+            self.graft(publisher, names, None, &mut actions);
+        }
+        actions
+    }
+
+    /// Gives the notes in the order of their names, those behind `from` first.
+    fn iter_after(&self, from: Option<Name>) -> impl Iterator<Item = (Name, &Vec<PruneRecord>)> {
+        let (kind, channel) = from.unwrap_or((Kind::Channel, Bytes::new()));
+        let is_sharded = kind == Kind::Sharded;
+        let range = (Bound::Excluded(channel), Bound::Unbounded);
+        let with_kind = |kind| move |(name, records): (&Bytes, _)| ((kind, name.clone()), records);
+        let channels = || self.channels.iter().map(with_kind(Kind::Channel));
+        let sharded = || self.sharded.iter().map(with_kind(Kind::Sharded));
+        let rest = self.map(kind).range(range).map(with_kind(kind));
+        let others = (!is_sharded).then(sharded).into_iter().flatten();
+        rest.chain(others).chain(channels()).chain(is_sharded.then(sharded).into_iter().flatten())
+    }
+
+    /// Grafts what is noted of a new subscription.
+    pub(super) fn on_subscribed(
+        &mut self,
+        subscriber: SubscriberId,
+        kind: Kind,
+        name: &[u8],
+    ) -> Vec<Action> {
+        let mut actions = Vec::new();
+        if self.len == 0 {
+            return actions;
+        }
+        let mut to_graft: BTreeMap<NodeId, Vec<Name>> = BTreeMap::new();
+        let mut graft_ids: BTreeSet<u64> = BTreeSet::new();
+        let mut broken: BTreeSet<NodeId> = BTreeSet::new();
+        for (name, record) in self.matching(kind, name) {
+            match record.graft {
+                Some(id) => {
+                    graft_ids.insert(id);
+                }
+                None if self
+                    .publishers
+                    .get(&record.publisher)
+                    .is_some_and(|entry| entry.is_open) =>
+                {
+                    to_graft.entry(record.publisher).or_default().push(name);
+                }
+                None => {
+                    broken.insert(record.publisher);
+                }
+            }
+        }
+        for publisher in broken {
+            if let Some(entry) = self.publishers.get_mut(&publisher) {
+                entry.to_notify.insert(subscriber);
+                actions.push(Action::ReportLoss { subscriber, publisher });
+            }
+        }
+        for (publisher, names) in to_graft {
+            graft_ids.extend(self.graft(publisher, names, Some(subscriber), &mut actions));
+        }
+        if graft_ids.is_empty() {
+            return actions;
+        }
+        let ticket = Ticket(self.next_number());
+        self.tickets.insert(ticket, graft_ids.len());
+        for id in graft_ids {
+            if let Some(graft) = self.grafts.get_mut(&id) {
+                graft.tickets.push(ticket);
+                graft.subscribers.insert(subscriber);
+            }
+        }
+        actions.push(Action::Wait(ticket));
+        actions
+    }
+
+    /// Gives the notes that a subscription is concerned by.
+    fn matching(&self, kind: Kind, name: &[u8]) -> Vec<(Name, PruneRecord)> {
+        let expand = |kind: Kind, channel: &Bytes, records: &[PruneRecord]| {
+            let pairs = records.iter().map(|record| ((kind, channel.clone()), *record));
+            pairs.collect::<Vec<_>>()
+        };
+        if kind != Kind::Pattern {
+            let entry = self.map(kind).get_key_value(name);
+            return entry
+                .map_or_else(Vec::new, |(channel, records)| expand(kind, channel, records));
+        }
+        let literals = glob::literals(name);
+        let prefix = literals.first().filter(|first| first.start == 0).cloned();
+        let prefix = prefix.and_then(|range| name.get(range)).unwrap_or_default();
+        let from = (Bound::Included(prefix), Bound::Unbounded);
+        let range = self.channels.range::<[u8], _>(from);
+        range
+            .take_while(|(channel, _)| channel.starts_with(prefix))
+            .filter(|(channel, _)| glob::matches(name, channel))
+            .flat_map(|(channel, records)| expand(Kind::Channel, channel, records))
+            .collect()
+    }
+
+    /// Begins to graft at one publisher, in pieces that fit frames; gives their ids.
+    fn graft(
+        &mut self,
+        publisher: NodeId,
+        names: Vec<Name>,
+        subscriber: Option<SubscriberId>,
+        actions: &mut Vec<Action>,
+    ) -> Vec<u64> {
+        let mut ids = Vec::new();
+        for names in wire::chunks(names, |(_, channel)| channel.len()) {
+            let id = self.next_number();
+            names.iter().for_each(|name| self.set_graft(publisher, name, Some(id)));
+            actions.push(Action::Graft { publisher, id, names: names.clone() });
+            let subscribers = subscriber.into_iter().collect();
+            self.grafts.insert(id, Graft { publisher, names, tickets: Vec::new(), subscribers });
+            ids.push(id);
+        }
+        if let Some(entry) = self.publishers.get_mut(&publisher) {
+            entry.grafts += ids.len() as u64;
+        }
+        ids
+    }
+
+    /// Takes a graft out, and resolves the tickets that waited for it alone.
+    fn finish_graft(&mut self, id: u64, actions: &mut Vec<Action>) -> Option<Graft> {
+        let graft = self.grafts.remove(&id)?;
+        for ticket in &graft.tickets {
+            let Some(remaining) = self.tickets.get_mut(ticket) else { continue };
+            *remaining -= 1;
+            if *remaining == 0 {
+                self.tickets.remove(ticket);
+                actions.push(Action::Resolved(*ticket));
+            }
+        }
+        Some(graft)
+    }
+
+    pub(super) fn cancel(&mut self, ticket: Ticket) {
+        if self.tickets.remove(&ticket).is_some() {
+            self.grafts
+                .values_mut()
+                .for_each(|graft| graft.tickets.retain(|other| *other != ticket));
+        }
+    }
+
+    pub(super) fn remove_subscriber(&mut self, subscriber: SubscriberId) {
+        self.grafts.values_mut().for_each(|graft| {
+            graft.subscribers.remove(&subscriber);
+        });
+        self.publishers.values_mut().for_each(|entry| {
+            entry.to_notify.remove(&subscriber);
+        });
+    }
+
+    fn grafts_of(&self, publisher: NodeId) -> Vec<u64> {
+        let grafts = self.grafts.iter().filter(|(_, graft)| graft.publisher == publisher);
+        grafts.map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn oldest_graft(&self, publisher: NodeId) -> Option<u64> {
+        self.grafts.iter().find(|(_, graft)| graft.publisher == publisher).map(|(id, _)| *id)
+    }
+
+    /// Says in a note which graft of it is under way.
+    fn set_graft(&mut self, publisher: NodeId, (kind, channel): &Name, graft: Option<u64>) {
+        let records = self.map_mut(*kind).get_mut(channel).into_iter().flatten();
+        records
+            .filter(|record| record.publisher == publisher)
+            .for_each(|record| record.graft = graft);
+    }
+
+    fn remove_record(&mut self, publisher: NodeId, (kind, channel): &Name) {
+        let map = self.map_mut(*kind);
+        let Some(records) = map.get_mut(channel) else { return };
+        let Some(index) = records.iter().position(|record| record.publisher == publisher) else {
+            return;
+        };
+        records.swap_remove(index);
+        if records.is_empty() {
+            map.remove(channel);
+            self.bytes -= channel.len() as u64;
+        }
+        self.len -= 1;
+        if let Some(entry) = self.publishers.get_mut(&publisher) {
+            entry.prunes -= 1;
+        }
+    }
+
+    fn remove_records(&mut self, publisher: NodeId) {
+        let Some(entry) = self.publishers.get_mut(&publisher).filter(|entry| entry.prunes > 0)
+        else {
+            return;
+        };
+        entry.prunes = 0;
+        let (count, bytes) = (&mut self.len, &mut self.bytes);
+        for map in [&mut self.channels, &mut self.sharded] {
+            map.retain(|channel, records| {
+                let before = records.len();
+                records.retain(|record| record.publisher != publisher);
+                *count -= before - records.len();
+                if records.is_empty() {
+                    *bytes -= channel.len() as u64;
+                }
+                !records.is_empty()
+            });
+        }
+    }
+
+    /// Tells whether a publisher may withhold a channel.
+    #[cfg(test)]
+    pub(super) fn has(&self, publisher: NodeId, kind: Kind, channel: &[u8]) -> bool {
+        let records = self.map(kind).get(channel);
+        records.is_some_and(|records| records.iter().any(|record| record.publisher == publisher))
+    }
+
+    /// Tells whether nothing is under way.
+    #[cfg(test)]
+    pub(super) fn is_idle(&self) -> bool {
+        let must_notify = self.publishers.values().any(|entry| !entry.to_notify.is_empty());
+        self.grafts.is_empty() && self.tickets.is_empty() && !must_notify
+    }
+
+    /// Checks the sums against what they stand for, and the bound.
+    #[cfg(test)]
+    pub(super) fn check(&self, limits: Limits) {
+        let spaces = || self.channels.iter().chain(&self.sharded);
+        let records: usize = spaces().map(|(_, records)| records.len()).sum();
+        let bytes: u64 = spaces().map(|(channel, _)| channel.len() as u64).sum();
+        let counted: u64 = self.publishers.values().map(|entry| entry.prunes).sum();
+        assert_eq!((records, bytes, records as u64), (self.len, self.bytes, counted));
+        assert!(records <= limits.prunes && bytes <= limits.bytes, "{records} {bytes}");
+        assert!(spaces().all(|(_, records)| !records.is_empty()));
+        for (id, graft) in &self.grafts {
+            for (kind, channel) in &graft.names {
+                let records = self.map(*kind).get(channel).into_iter().flatten();
+                let mut matching = records.filter(|record| record.publisher == graft.publisher);
+                assert!(matching.all(|record| record.graft == Some(*id)), "{graft:?}");
+            }
+        }
+    }
+
+    /// Gives how many channels are pruned at a publisher, and how many grafts it was asked for.
+    pub(super) fn stats(&self, publisher: NodeId) -> (u64, u64) {
+        self.publishers.get(&publisher).map_or((0, 0), |entry| (entry.prunes, entry.grafts))
+    }
+}

@@ -1,0 +1,213 @@
+//! Sends a query to all nodes and waits for the answers. Also asks a member to open its peer
+//! stream.
+//!
+//! Invariant: no query outlives its deadline, and a dropped one leaves nothing behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use super::gather::Aggregate;
+use crate::command::glob::Glob;
+use crate::ids::NodeId;
+use crate::pubsub::hub::Hub;
+use crate::pubsub::interest::Name;
+use crate::pubsub::peers::outbox::Outbox;
+use crate::pubsub::peers::wire::{self, Answer, Control, Question};
+use crate::pubsub::{Error, Kind, Reach};
+
+/// How long after a member was asked for its peer stream it is asked again.
+const ATTACH_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+impl Hub {
+    /// Gives the names that a subscriber in the cluster listens to, in order, and whether every peer has answered.
+    pub(crate) async fn names(
+        self: &Arc<Self>,
+        kind: Kind,
+        pattern: Option<Bytes>,
+    ) -> (BTreeSet<Bytes>, bool) {
+        // A pattern too long for a frame is applied here alone.
+        let filter = pattern.clone().filter(|pattern| pattern.len() <= wire::CHUNK_BYTES);
+        let answers = self.query_all(Question::Names { kind, pattern: filter }).await;
+        let mut names = BTreeSet::new();
+        for answer in answers.sum {
+            if let Answer::Names(partial) = answer {
+                names.extend(partial);
+            }
+        }
+        if let Some(pattern) = pattern.filter(|pattern| pattern.len() > wire::CHUNK_BYTES) {
+            let glob = Glob::new(&pattern);
+            names.retain(|name| glob.matches(name));
+        }
+        (names, answers.is_complete)
+    }
+
+    /// Gives how many subscribers in the cluster listen to each channel.
+    pub(crate) async fn subscriber_counts(
+        self: &Arc<Self>,
+        kind: Kind,
+        channels: Vec<Bytes>,
+    ) -> Vec<Reach> {
+        let limit = self.config.name_limit();
+        // No subscriber listens to a name that is too long, and a name asked twice is counted once.
+        let names = channels.iter().filter(|name| name.len() as u64 <= limit).cloned();
+        let names: BTreeSet<Bytes> = names.collect();
+        let (mut counts, mut is_whole) = (BTreeMap::<Bytes, u64>::new(), true);
+        for chunk in wire::chunks(names.into_iter().collect(), Bytes::len) {
+            let answers = self.query_all(Question::Counts { kind, channels: chunk.clone() }).await;
+            is_whole &= answers.is_complete;
+            for answer in answers.sum {
+                let Answer::Counts(partial) = answer else { continue };
+                for (name, count) in chunk.iter().zip(partial) {
+                    let sum = counts.entry(name.clone()).or_default();
+                    *sum = sum.saturating_add(count);
+                }
+            }
+        }
+        let count = |name| counts.get(name).copied().unwrap_or(0);
+        channels.iter().map(|name| Reach { count: count(name), is_whole }).collect()
+    }
+
+    /// Gives how many subscriptions in the cluster a message to each channel reaches.
+    pub(crate) async fn receivers(self: &Arc<Self>, names: Vec<Name>) -> Vec<u64> {
+        let mut counts = Vec::with_capacity(names.len());
+        for names in wire::chunks(names, |(_, channel)| channel.len()) {
+            let mut sums = vec![0_u64; names.len()];
+            for answer in self.query_all(Question::Receivers { names }).await.sum {
+                let Answer::Counts(partial) = answer else { continue };
+                sums.iter_mut()
+                    .zip(partial)
+                    .for_each(|(sum, partial)| *sum = sum.saturating_add(partial));
+            }
+            counts.extend(sums);
+        }
+        counts
+    }
+
+    /// Asks this node and every peer whose stream is up, and gives the answers that came in time. A peer that was silent the last
+    /// time is asked, too, so that it is known to be back, but not waited for.
+    async fn query_all(self: &Arc<Self>, question: Question) -> Aggregate<Vec<Answer>> {
+        let deadline = Instant::now() + self.config.count_timeout;
+        let mut local = Vec::new();
+        let collect = |answer, _| {
+            local.push(answer);
+            true
+        };
+        self.answer(&question, collect).await;
+        let mut pending = self.start_query(question, local);
+        match timeout_at(deadline, &mut pending.answers).await {
+            Ok(Ok(answers)) => answers,
+            Ok(Err(_)) | Err(_) => pending.give_up(),
+        }
+    }
+
+    /// Asks the peers; `own` is what this node answers.
+    fn start_query(self: &Arc<Self>, question: Question, local: Vec<Answer>) -> PendingQuery {
+        let mut state = self.state();
+        let id = state.queries.next_id();
+        let fence = matches!(question, Question::Receivers { .. }).then_some(state.logged_position);
+        let query = Control::Query { id, question };
+        let (mut awaited, mut is_complete) = (BTreeSet::new(), true);
+        for (peer, peer_stream) in &mut state.peer_streams {
+            if let Some(fence) = fence.filter(|_| peer_stream.is_up) {
+                peer_stream.fence_after(fence);
+            }
+            let is_sent = peer_stream.is_up && peer_stream.outbox.push_control(&query);
+            if is_sent && peer_stream.is_responsive() {
+                awaited.insert(*peer);
+            } else {
+                is_complete = false;
+            }
+        }
+        let answers = state.queries.begin(id, Aggregate { sum: local, is_complete }, awaited);
+        PendingQuery { hub: Arc::clone(self), id, answers }
+    }
+
+    /// Makes sure that everything published on `peer` from now on reaches this node.
+    pub(crate) async fn attach(
+        self: &Arc<Self>,
+        peer: NodeId,
+        address: SocketAddr,
+    ) -> Result<(), Error> {
+        let outbox = self.link(peer, address, true).ok_or(Error::Closed)?;
+        let waited = self.config.attach_timeout;
+        let deadline = Instant::now() + waited;
+        let mut pending = self.start_attach(peer);
+        while outbox.is_open() && Instant::now() < deadline {
+            if pending.try_once(&outbox, deadline).await {
+                return Ok(());
+            }
+        }
+        Err(Error::NotAttached { peer, waited })
+    }
+
+    fn start_attach(self: &Arc<Self>, peer: NodeId) -> PendingAttach {
+        let (done_tx, done) = oneshot::channel();
+        let mut state = self.state();
+        let id = state.next_number();
+        state.pending_attaches.insert(id, (peer, done_tx));
+        PendingAttach { hub: Arc::clone(self), id, done }
+    }
+}
+
+/// A question under way. Dropped, it is not waited for any more.
+struct PendingQuery {
+    hub: Arc<Hub>,
+    id: u64,
+    answers: oneshot::Receiver<Aggregate<Vec<Answer>>>,
+}
+
+impl PendingQuery {
+    /// Gives what has come so far.
+    fn give_up(&mut self) -> Aggregate<Vec<Answer>> {
+        let mut state = self.hub.state();
+        let answers = state.queries.give_up(self.id).map(|(sum, silent)| {
+            state.mark_silent(&silent);
+            Aggregate { sum, is_complete: false }
+        });
+        drop(state);
+        // Between the deadline and the lock they may have come after all.
+        let answers = answers.or_else(|| self.answers.try_recv().ok());
+        answers.unwrap_or(Aggregate { sum: Vec::new(), is_complete: false })
+    }
+}
+
+impl Drop for PendingQuery {
+    fn drop(&mut self) {
+        // None when it has ended already.
+        let _given_up = self.hub.state().queries.give_up(self.id);
+    }
+}
+
+/// A request for a member's peer stream. Dropped, it is forgotten.
+struct PendingAttach {
+    hub: Arc<Hub>,
+    id: u64,
+    done: oneshot::Receiver<()>,
+}
+
+impl PendingAttach {
+    /// Asks once the peer to open its peer stream; gives whether it came up before it is time to ask again.
+    async fn try_once(&mut self, outbox: &Outbox, deadline: Instant) -> bool {
+        // When the outbox is full there is still the next time.
+        let _full = outbox.push_control(&Control::Attach { id: self.id });
+        let retry_at = deadline.min(Instant::now() + ATTACH_RETRY_INTERVAL);
+        tokio::select! {
+            biased;
+            outcome = &mut self.done => outcome.is_ok(),
+            () = tokio::time::sleep_until(retry_at) => false,
+            () = outbox.ended() => false,
+        }
+    }
+}
+
+impl Drop for PendingAttach {
+    fn drop(&mut self) {
+        self.hub.state().pending_attaches.remove(&self.id);
+    }
+}

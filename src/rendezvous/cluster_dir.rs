@@ -1,0 +1,217 @@
+//! The folder in which the processes of one cluster meet: the names and formats of its files.
+//!
+//! Invariant: a member is listed only after it has joined, and only while its process is alive.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rand::TryRng;
+
+use super::Error;
+use crate::host::{Folder, Place, Share, Turn};
+use crate::ids::NodeId;
+use crate::transport::Secret;
+
+const SECRET_FILE: &str = "secret";
+const STARTUP_LOCK: &str = "turn";
+const ENTRY_LOCK: &str = "door";
+const WAITED_FILE: &str = "waited";
+const MEMBER_SUFFIX: &str = ".member";
+const ADDRESS_SUFFIX: &str = ".address";
+const FIRST_LINE: &str = "quorate 1";
+
+/// The folder of one cluster.
+#[derive(Clone, Debug)]
+pub(super) struct ClusterDir(Folder);
+
+/// What stands in the file of a member that leaves.
+const LEAVING_LINE: &str = "leaves";
+
+/// A member as the others see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Member {
+    /// Where it is reached.
+    pub(super) address: SocketAddr,
+    /// It is about to go, and counts on others to stay.
+    pub(super) is_leaving: bool,
+}
+
+/// The living members.
+pub(super) type Members = BTreeMap<NodeId, Member>;
+
+impl ClusterDir {
+    /// Opens the folder of the cluster `name` within `outer`, and makes both if they are not there.
+    pub(super) fn open(root: &Path, name: &str) -> Result<Self, Error> {
+        let root = Folder::open(root)?;
+        Ok(Self(Folder::open(&root.path().join(name))?))
+    }
+
+    /// Creates the folder again, if it was removed.
+    pub(super) fn repair(&self) -> Result<(), Error> {
+        if !self.path().exists() {
+            self.path().parent().map(Folder::open).transpose()?;
+            Folder::open(self.path())?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    /// Where a node of this place with this lock folder shows that it lives.
+    pub(super) fn locks(&self, folder: Option<&PathBuf>) -> Place {
+        folder.map_or_else(|| self.0.place(), |folder| Place::Folder(folder.clone()))
+    }
+
+    /// Takes the turn, if it is free now.
+    pub(super) fn startup_lock(&self, share: Share) -> Result<Option<Turn>, Error> {
+        Ok(self.0.turn(STARTUP_LOCK, share)?)
+    }
+
+    /// Takes the entry lock if it is free. Only its holder may join or leave.
+    pub(super) fn entry_lock(&self) -> Result<Option<Turn>, Error> {
+        Ok(self.0.turn(ENTRY_LOCK, Share::Alone)?)
+    }
+
+    /// The secret, if one was made.
+    pub(super) fn secret(&self) -> Result<Option<Secret>, Error> {
+        let text = self.0.read(SECRET_FILE)?;
+        Ok(text.map(|text| Secret::from_text(&text)).transpose()?)
+    }
+
+    /// The secret, which is made if there is none. For one process at a time.
+    pub(super) fn secret_or_new(&self) -> Result<Secret, Error> {
+        if let Some(secret) = self.secret()? {
+            return Ok(secret);
+        }
+        let mut random = [0; 32];
+        let result = rand::rngs::SysRng.try_fill_bytes(&mut random);
+        result.map_err(|error| Error::Random(error.to_string()))?;
+        let secret = Secret::generate(random);
+        self.write_secret(&secret)?;
+        Ok(secret)
+    }
+
+    fn write_secret(&self, secret: &Secret) -> Result<(), Error> {
+        Ok(self.0.write(SECRET_FILE, &format!("{}\n", secret.to_text()))?)
+    }
+
+    /// Writes this member's file and the secret, so that no sweeper of temporary files takes them
+    /// for old.
+    pub(super) fn write_member(
+        &self,
+        node: NodeId,
+        address: SocketAddr,
+        secret: Option<&Secret>,
+    ) -> Result<(), Error> {
+        self.0.write(&file_name(node), &format!("{FIRST_LINE}\naddress {address}\n"))?;
+        secret.map_or(Ok(()), |secret| self.write_secret(secret))
+    }
+
+    /// Tells the others that a member leaves. It stays on the list until it has nothing more that they may need.
+    pub(super) fn mark_leaving(&self, node: NodeId, address: SocketAddr) -> Result<(), Error> {
+        let text = format!("{FIRST_LINE}\naddress {address}\n{LEAVING_LINE}\n");
+        Ok(self.0.write(&file_name(node), &text)?)
+    }
+
+    /// Tells whether this member's file is there still, and the secret if it is the one of this place.
+    pub(super) fn has_member_files(&self, node: NodeId, has_secret: bool) -> Result<bool, Error> {
+        let has_member = self.0.read(&file_name(node))?.is_some();
+        Ok(has_member && (!has_secret || self.0.read(SECRET_FILE)?.is_some()))
+    }
+
+    /// Takes a member off the list.
+    pub(super) fn remove_member(&self, node: NodeId) -> Result<(), Error> {
+        Ok(self.0.remove(&file_name(node))?)
+    }
+
+    /// Returns how long earlier processes have waited for a newer copy, if they did so within `age_max`.
+    pub(super) fn waited(&self, age_max: Duration) -> Option<Duration> {
+        self.age(WAITED_FILE).ok().filter(|age| *age < age_max)?;
+        self.0.read(WAITED_FILE).ok()??.parse().ok().map(Duration::from_secs)
+    }
+
+    pub(super) fn set_waited(&self, time: Option<Duration>) -> Result<(), Error> {
+        let Some(time) = time else { return self.remove(WAITED_FILE) };
+        Ok(self.0.write(WAITED_FILE, &time.as_secs().to_string())?)
+    }
+
+    /// Lists all files.
+    pub(super) fn names(&self) -> Result<Vec<String>, Error> {
+        Ok(self.0.names()?)
+    }
+
+    /// Removes a file of any kind, if it is there.
+    pub(super) fn remove(&self, name: &str) -> Result<(), Error> {
+        Ok(self.0.remove(name)?)
+    }
+
+    /// Shows where a process of a fleet is reached, from its start on.
+    pub(super) fn write_address(&self, node: NodeId, address: SocketAddr) -> Result<(), Error> {
+        Ok(self.0.write(
+            &format!("{node}{ADDRESS_SUFFIX}"),
+            &format!("{FIRST_LINE}\naddress {address}\n"),
+        )?)
+    }
+
+    /// Lists the living processes that have shown their address.
+    pub(super) fn fleet_processes(&self, locks: &Place) -> Result<Members, Error> {
+        self.read_live(locks, ADDRESS_SUFFIX)
+    }
+
+    /// Lists the members whose processes live.
+    pub(super) fn members(&self, locks: &Place) -> Result<Members, Error> {
+        self.read_live(locks, MEMBER_SUFFIX)
+    }
+
+    /// Lists the addresses of the living processes, and removes no file.
+    pub(super) fn addresses(&self) -> Result<Vec<SocketAddr>, Error> {
+        let mut addresses = std::collections::BTreeSet::new();
+        for name in self.0.names()? {
+            let id = name.strip_suffix(MEMBER_SUFFIX).or_else(|| name.strip_suffix(ADDRESS_SUFFIX));
+            if let Some(node) = id.and_then(|id| id.parse().ok())
+                && self.0.place().is_held(node)?
+                && let Some(text) = self.0.read(&name)?
+            {
+                addresses.extend(parse_member(&text).map(|member| member.address));
+            }
+        }
+        Ok(addresses.into_iter().collect())
+    }
+
+    /// Reads the files with one ending whose processes live, and clears away what the others left.
+    fn read_live(&self, locks: &Place, suffix: &str) -> Result<Members, Error> {
+        let mut members = Members::new();
+        for name in self.0.names()? {
+            let Some(node) = name.strip_suffix(suffix).and_then(|id| id.parse().ok()) else {
+                continue;
+            };
+            if !locks.is_held(node)? {
+                self.0.remove(&name)?;
+            } else if let Some(text) = self.0.read(&name)? {
+                let member = parse_member(&text).ok_or_else(|| Error::Foreign {
+                    folder: self.path().to_owned(),
+                    what: format!("{name} holds no address"),
+                })?;
+                members.insert(node, member);
+            }
+        }
+        Ok(members)
+    }
+}
+
+fn file_name(node: NodeId) -> String {
+    format!("{node}{MEMBER_SUFFIX}")
+}
+
+fn parse_member(text: &str) -> Option<Member> {
+    let mut lines = text.lines();
+    if lines.next() != Some(FIRST_LINE) {
+        return None;
+    }
+    let address = lines.clone().find_map(|line| line.strip_prefix("address ")?.parse().ok())?;
+    Some(Member { address, is_leaving: lines.any(|line| line == LEAVING_LINE) })
+}

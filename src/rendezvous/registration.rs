@@ -1,0 +1,285 @@
+//! A member's files in the meeting folder, from when it is listed until its process has left. Also
+//! decides which member leaves last.
+//!
+//! Invariants: a member relies on others only while it holds the entry lock and sees one that
+//! stays, so one of several leaving members stays to the end; it is listed until they have taken
+//! over, or until none is left that could; the last member holds the entry lock until the state is
+//! saved, so no other cluster starts meanwhile.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+
+use super::Error;
+use super::cluster_dir::ClusterDir;
+use super::copies::StoredCopies;
+use super::journal::Journal;
+use crate::host::{Place, Share, Turn};
+use crate::ids::NodeId;
+use crate::keyspace::Keyspace;
+use crate::node::{LeaveHook, Node};
+use crate::transport::Secret;
+
+/// How often the last one looks whether others still join.
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long it waits for them. One that takes longer finds the saved state. PM2 kills a process 1.6 s after its signal, and a game
+/// may need half a second of that for its rooms.
+const JOINERS_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long it waits for those that began to leave before it.
+const LEAVERS_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// How long a leaving member without a successor waits for the entry lock.
+const ENTRY_LOCK_TIMEOUT: Duration = Duration::from_millis(300);
+/// How often a member looks whether its files are there.
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// After how long it writes them again all the same: sweepers of temporary files take what is days old, all of it at once.
+const REWRITE_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// One member's place. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(super) struct Registration(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    dir: ClusterDir,
+    locks: Place,
+    node: NodeId,
+    address: SocketAddr,
+    /// The secret of the place, if it is the cluster's.
+    secret: Option<Secret>,
+    /// None if no state is kept.
+    journal: Option<Arc<Journal>>,
+    stage: Mutex<Stage>,
+}
+
+/// What a member is to the others.
+#[derive(Debug)]
+enum Stage {
+    /// It is shown to them.
+    Member,
+    /// It leaves, and counts on others to stay.
+    Leaving,
+    /// It has left.
+    Gone,
+    /// It leaves and no member stays. No process forms a cluster or becomes a member meanwhile.
+    Last {
+        #[expect(dead_code, reason = "it is held, not used")]
+        entry_lock: Turn,
+        /// None when another process was joining for too long.
+        startup_lock: Option<Turn>,
+    },
+}
+
+impl Registration {
+    /// Shows a node that is in the cluster to those who come later, for as long as it serves.
+    pub(super) fn register(
+        copies: &StoredCopies,
+        node: &Node,
+        secret: Option<Secret>,
+        journal: Option<Arc<Journal>>,
+    ) -> Result<(), Error> {
+        let (dir, locks) = (copies.dir.clone(), copies.locks.clone());
+        let (id, address) = (node.id(), node.address());
+        dir.write_member(id, address, secret.as_ref())?;
+        let stage = Mutex::new(Stage::Member);
+        let inner = Inner { dir, locks, node: id, address, secret, journal, stage };
+        let registration = Self(Arc::new(inner));
+        node.set_leave_hook(registration.clone());
+        tokio::spawn(registration.maintain_files(node.clone()));
+        Ok(())
+    }
+
+    /// Sees to it that the files stay there, until the node ends.
+    async fn maintain_files(self, node: Node) {
+        let mut ticks = interval(FILE_CHECK_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut written_at = Instant::now();
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {}
+                () = node.ends() => break,
+            }
+            let stage = self.0.stage.lock().await;
+            if !matches!(*stage, Stage::Member) {
+                continue;
+            }
+            if self.needs_rewrite(written_at) {
+                match self.repair(&node).await {
+                    Ok(()) => written_at = Instant::now(),
+                    Err(error) => tracing::warn!(%error, "others may not find this process"),
+                }
+            }
+        }
+        let mut stage = self.0.stage.lock().await;
+        if matches!(*stage, Stage::Member) {
+            // It has stopped by itself, and what it has may be wrong.
+            *stage = Stage::Gone;
+            self.deregister();
+        }
+    }
+
+    /// Writes this member's files again.
+    async fn repair(&self, node: &Node) -> Result<(), Error> {
+        let Inner { dir, address, secret, journal, .. } = &*self.0;
+        dir.repair()?;
+        dir.write_member(node.id(), *address, secret.as_ref())?;
+        if is_in_fleet(node) {
+            dir.write_address(node.id(), *address)?;
+        }
+        if let Some(journal) = journal {
+            journal.refresh(node).await;
+        }
+        Ok(())
+    }
+
+    fn needs_rewrite(&self, written_at: Instant) -> bool {
+        let exists = self.0.dir.has_member_files(self.0.node, self.0.secret.is_some());
+        written_at.elapsed() > REWRITE_INTERVAL || matches!(exists, Ok(false))
+    }
+
+    fn deregister(&self) {
+        if let Err(error) = self.0.dir.remove_member(self.0.node) {
+            tracing::warn!(%error, "this node is leaving, but other processes can still find it");
+        }
+    }
+
+    /// Finds out whether others stay. If not, waits for those who are joining, one of whom may be the next to stay.
+    async fn begin_leave(&self) -> Result<Stage, Error> {
+        let Inner { dir, node, address, .. } = &*self.0;
+        dir.repair()?;
+        let started = Instant::now();
+        loop {
+            if let Some(entry_lock) = dir.entry_lock()? {
+                if self.has_staying_member()? {
+                    dir.mark_leaving(*node, *address)?;
+                    return Ok(Stage::Leaving);
+                }
+                let startup_lock = dir.startup_lock(Share::Alone)?;
+                if startup_lock.is_some() || started.elapsed() > JOINERS_TIMEOUT {
+                    self.deregister();
+                    return Ok(Stage::Last { entry_lock, startup_lock });
+                }
+            } else if started.elapsed() > JOINERS_TIMEOUT + LEAVERS_TIMEOUT {
+                // Another one is the last for too long; it has what this one has.
+                dir.mark_leaving(*node, *address)?;
+                return Ok(Stage::Leaving);
+            }
+            sleep(LOCK_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Tells whether a member lives that does not leave. The caller holds the entry lock.
+    fn has_staying_member(&self) -> Result<bool, Error> {
+        let Inner { dir, locks, node, .. } = &*self.0;
+        let members = dir.members(locks)?;
+        Ok(members.iter().any(|(id, member)| id != node && !member.is_leaving))
+    }
+
+    /// Looks once more who stays, for a node that counted on others and from which none has taken over: they may have died.
+    async fn recheck_last(&self) -> Result<Stage, Error> {
+        let started = Instant::now();
+        loop {
+            if let Some(entry_lock) = self.0.dir.entry_lock()? {
+                if self.has_staying_member()? {
+                    break;
+                }
+                tracing::info!(node = %self.0.node, "the processes that were expected to stay are gone; this node is the last one");
+                self.deregister();
+                return Ok(Stage::Last {
+                    entry_lock,
+                    startup_lock: self.0.dir.startup_lock(Share::Alone)?,
+                });
+            }
+            if started.elapsed() > ENTRY_LOCK_TIMEOUT {
+                // Who has it is the last one, or begins a cluster.
+                break;
+            }
+            sleep(LOCK_POLL_INTERVAL).await;
+        }
+        self.deregister();
+        Ok(Stage::Gone)
+    }
+
+    /// Leaves a copy of the state on this machine.
+    async fn save(&self, node: &Node) -> std::io::Result<()> {
+        let (Some(journal), dir) = (&self.0.journal, &self.0.dir) else { return Ok(()) };
+        if is_in_fleet(node) {
+            // Unlike a saved state, a journal names its history and who may have more.
+            journal.close(node).await?;
+            tracing::info!("saved the state for the next process");
+        } else if node.consensus().newer_copy().await.is_some() {
+            tracing::warn!(
+                "the journal of another process has more than this one; the next process begins with it"
+            );
+        } else {
+            let chunks = node.consensus().state_at_stop().await.map_err(std::io::Error::other)?;
+            let size = dir.save(node.consensus().with_state(Keyspace::level), chunks).await?;
+            dir.remove_journals(|_| true).await;
+            tracing::info!(%size, "saved the state for the next process");
+        }
+        Ok(())
+    }
+}
+
+fn is_in_fleet(node: &Node) -> bool {
+    node.config().cluster.bootstrap_expect != 1
+}
+
+/// Tells whether a node of a fleet has members on other machines.
+fn has_other_machines(node: &Node) -> bool {
+    is_in_fleet(node) && node.consensus().has_other_machines()
+}
+
+#[async_trait]
+impl LeaveHook for Registration {
+    async fn before_leave(&self, node: &Node) -> bool {
+        let mut stage = self.0.stage.lock().await;
+        if !matches!(*stage, Stage::Member) {
+            return matches!(*stage, Stage::Last { startup_lock: Some(_), .. })
+                && !has_other_machines(node);
+        }
+        *stage = self.begin_leave().await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "leaving without checking which processes stay");
+            Stage::Leaving
+        });
+        let is_last = matches!(*stage, Stage::Last { startup_lock: Some(_), .. })
+            && !has_other_machines(node);
+        if is_last {
+            node.wait_until_last(LEAVERS_TIMEOUT).await;
+        }
+        is_last
+    }
+
+    async fn before_stop(&self, is_relieved: bool) {
+        let mut stage = self.0.stage.lock().await;
+        if !matches!(*stage, Stage::Leaving) {
+            return;
+        }
+        *stage = if is_relieved {
+            self.deregister();
+            Stage::Gone
+        } else {
+            self.recheck_last().await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "leaving without checking again which processes stay");
+                Stage::Gone
+            })
+        };
+    }
+
+    async fn after_stop(&self, node: &Node) {
+        let mut stage = self.0.stage.lock().await;
+        let is_relieved = node.consensus().is_relieved();
+        if !matches!(*stage, Stage::Last { .. }) {
+            return node.set_unsaved(node.unsaved().filter(|_| !is_relieved));
+        }
+        let folder = self.0.dir.path().display();
+        let failure = self.save(node).await.err();
+        let failure = failure.map(|error| format!("the state is not saved in {folder}: {error}"));
+        failure.iter().for_each(|text| tracing::error!("{text}"));
+        node.set_unsaved(failure.filter(|_| !(is_relieved && has_other_machines(node))));
+        *stage = Stage::Gone;
+    }
+}

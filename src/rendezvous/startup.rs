@@ -1,0 +1,311 @@
+//! Decides which process bootstraps the cluster and which ones join it.
+//!
+//! Invariants: the bootstrapping process holds the folder's lock exclusively until it is visible as
+//! a member; a joining process holds it shared until it is a member, so no second cluster can form
+//! meanwhile; a process that fails to join stops its node before it releases the lock; a saved
+//! state is loaded or removed before any node serves; a start that cannot read a file removes none.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+
+use super::Error;
+use super::cluster_dir::{ClusterDir, Members};
+use super::copies::StoredCopies;
+use super::journal::Journal;
+use super::registration::Registration;
+use crate::consensus::newest;
+use crate::host::{Place, Share, Turn};
+use crate::keyspace::{Keyspace, Limits};
+use crate::node::status::State;
+use crate::node::{Config, Node, StartError};
+use crate::transport::Secret;
+
+/// How often is looked whether the turn is free; no file tells of it.
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a process that joins looks whether those live through whom it does.
+const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a process goes on that has the state of a cluster whose other members are dead: it may be the survivor who
+/// goes on by itself.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long it may take to give a node up.
+const ABANDON_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What starts the nodes of a meeting.
+pub type Starter = dyn Fn(Config) -> BoxFuture<'static, Result<Node, StartError>> + Send + Sync;
+
+/// Starts a node and takes it into the cluster of this place.
+pub(super) async fn join_or_bootstrap(
+    dir: &ClusterDir,
+    config: &Config,
+    keep_state: Duration,
+    join_timeout: Duration,
+) -> Result<Node, Error> {
+    let locks = dir.locks(config.node.lock_dir.as_ref());
+    join_or_bootstrap_with(dir, config, (locks, &Node::start), keep_state, join_timeout).await
+}
+
+/// The same with nodes that `starter` gives, and which hold their locks in `locks`.
+pub(super) async fn join_or_bootstrap_with(
+    dir: &ClusterDir,
+    config: &Config,
+    (locks, starter): (Place, &Starter),
+    keep_state: Duration,
+    join_timeout: Duration,
+) -> Result<Node, Error> {
+    let startup = Startup {
+        dir,
+        config,
+        keep_state,
+        locks,
+        starter,
+        needs_secret: !config.can_be_joined(),
+        started: Instant::now(),
+        join_timeout,
+    };
+    loop {
+        if let Some(node) = startup.attempt().await? {
+            return Ok(node);
+        }
+        if startup.has_timed_out() {
+            return Err(startup.timeout_error()?);
+        }
+        sleep(LOCK_POLL_INTERVAL).await;
+    }
+}
+
+struct Startup<'a> {
+    dir: &'a ClusterDir,
+    config: &'a Config,
+    /// How old a saved state may be that this node loads; zero: it loads none, and saves none.
+    keep_state: Duration,
+    locks: Place,
+    starter: &'a Starter,
+    /// Whether the secret is the one of the place.
+    needs_secret: bool,
+    started: Instant,
+    join_timeout: Duration,
+}
+
+impl Startup<'_> {
+    fn members(&self) -> Result<Members, Error> {
+        self.dir.members(&self.locks)
+    }
+
+    fn has_timed_out(&self) -> bool {
+        self.started.elapsed() > self.join_timeout
+    }
+
+    fn timeout_error(&self) -> Result<Error, Error> {
+        let (folder, members) = (self.dir.path().to_owned(), self.members()?.len());
+        Ok(Error::Late { folder, members, waited: self.started.elapsed() })
+    }
+
+    /// Joins if there is a member to join, forms a cluster if there is no member and it is this
+    /// process's turn; none when neither could be done.
+    async fn attempt(&self) -> Result<Option<Node>, Error> {
+        if let Some(_startup_lock) = self.dir.startup_lock(Share::Together)? {
+            let members = self.members()?;
+            if !members.is_empty() {
+                return self.join(&members).await;
+            }
+        }
+        // The holder of the entry lock may be the last member, which saves the state.
+        if let Some(_startup_lock) = self.dir.startup_lock(Share::Alone)?
+            && let Some(_entry_lock) = self.dir.entry_lock()?
+            && self.members()?.is_empty()
+        {
+            return self.bootstrap().await.map(Some);
+        }
+        Ok(None)
+    }
+
+    async fn bootstrap(&self) -> Result<Node, Error> {
+        let secret = self.needs_secret.then(|| self.dir.secret_or_new()).transpose()?;
+        if let Some(backup) = &self.config.node.restore {
+            return self.bootstrap_from(Some(backup.clone()), secret).await;
+        }
+        self.recover_from_journals().await?;
+        let Some(saved) = self.dir.saved_state(self.keep_state)? else {
+            self.dir.remove_journals(|_| true).await;
+            self.dir.remove_fence()?;
+            return self.bootstrap_from(None, secret).await;
+        };
+        match self.bootstrap_from(Some(saved.clone()), secret).await {
+            Err(Error::Node(StartError::Restore(error))) => Err(Error::unreadable(&saved, &error)),
+            result => result,
+        }
+    }
+
+    /// Makes a saved state of the newest journal of killed processes, unless there is one.
+    async fn recover_from_journals(&self) -> Result<(), Error> {
+        if self.dir.saved_state(self.keep_state)?.is_some() {
+            return Ok(());
+        }
+        let (copies, limits) =
+            (self.copies(), Limits { value_max: self.config.cluster.value_max.as_u64() });
+        // No member is left, so each journal is final even if its process still holds its lock.
+        let copies = copies.assume_all_dead();
+        let records = copies.scan().await;
+        if let Some(copy) = newest(records.iter().filter(|it| it.is_stored())) {
+            let state = copies.load(copy, limits).await?;
+            let saved = self.dir.save(state.level(), state.to_chunks()).await;
+            let size = saved.map_err(|error| self.dir.io_error(error))?;
+            tracing::info!(%size, "the last process did not save the state; beginning with its journal");
+        }
+        Ok(())
+    }
+
+    /// Forms a cluster that begins with the state in the file `saved`, or with none.
+    async fn bootstrap_from(
+        &self,
+        saved: Option<PathBuf>,
+        secret: Option<Secret>,
+    ) -> Result<Node, Error> {
+        let node = self.start(Vec::new(), saved, secret.as_ref()).await?;
+        let result = tokio::select! {
+            () = node.ready() => {
+                // Only now: they stay in place if the saved state cannot be loaded.
+                self.dir.remove_journals(|_| true).await;
+                let journal = self.journal(&node);
+                if let Some(journal) = &journal {
+                    // It takes the place of the saved state.
+                    journal.update(&node).await;
+                }
+                self.register(&node, secret, journal)
+            }
+            why = node.stopped() => Err(Error::Stopped(why)),
+        };
+        if result.is_err() {
+            abandon(&node).await;
+        }
+        result.map(|()| node)
+    }
+
+    async fn join(&self, members: &Members) -> Result<Option<Node>, Error> {
+        if self.config.node.restore.is_some() {
+            let what = "the cluster is running; stop all its processes before a restore".to_owned();
+            return Err(Error::Foreign { folder: self.dir.path().to_owned(), what });
+        }
+        let secret = if self.needs_secret { self.dir.secret()? } else { None };
+        if self.needs_secret && secret.is_none() {
+            // A member will write it again.
+            return Ok(None);
+        }
+        // Leaving members are asked only if there are no others.
+        let all_leave = members.values().all(|member| member.is_leaving);
+        let usable = members.values().filter(|member| all_leave || !member.is_leaving);
+        let seeds = usable.map(|member| member.address.to_string()).collect();
+        let node = self.start(seeds, None, secret.as_ref()).await?;
+        let joined = tokio::select! {
+            () = node.ready() => self.complete_join(&node, secret).await,
+            why = node.stopped() => Err(Error::Stopped(why)),
+            result = self.wait_for_seed_loss(&node, members) => result.map(|()| false),
+        };
+        if !matches!(joined, Ok(true)) {
+            abandon(&node).await;
+        }
+        Ok(joined?.then_some(node))
+    }
+
+    /// Becomes a member of the cluster that this node has joined, unless its last process has ended since then: its saved state or
+    /// its journal has all that was acknowledged, this node perhaps not. Tells whether it did.
+    async fn complete_join(&self, node: &Node, secret: Option<Secret>) -> Result<bool, Error> {
+        let _entry_lock = self.entry_lock().await?;
+        if self.members()?.is_empty()
+            && (self.dir.saved_state(self.keep_state)?.is_some()
+                || !self.dir.usable_journals(self.keep_state).is_empty())
+        {
+            tracing::info!(node = %node.id(), "the last process ended while this one joined; beginning with the state that it left");
+            return Ok(false);
+        }
+        self.register(node, secret, self.journal(node))?;
+        Ok(true)
+    }
+
+    async fn entry_lock(&self) -> Result<Turn, Error> {
+        loop {
+            if let Some(entry_lock) = self.dir.entry_lock()? {
+                return Ok(entry_lock);
+            }
+            if self.has_timed_out() {
+                return Err(self.timeout_error()?);
+            }
+            sleep(LOCK_POLL_INTERVAL).await;
+        }
+    }
+
+    async fn start(
+        &self,
+        seeds: Vec<String>,
+        saved: Option<PathBuf>,
+        secret: Option<&Secret>,
+    ) -> Result<Node, Error> {
+        let mut config = self.config.clone();
+        config.node.seeds = seeds;
+        config.node.restore = saved;
+        config.cluster.secret = secret.cloned().or(config.cluster.secret);
+        Ok((self.starter)(config).await?)
+    }
+
+    /// Comes back when there is no hope left to join through `seeds`: they are dead, or take too long.
+    async fn wait_for_seed_loss(&self, node: &Node, seeds: &Members) -> Result<(), Error> {
+        let mut ticks = interval(MEMBER_POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut dead_since = None;
+        loop {
+            ticks.tick().await;
+            if self.has_timed_out() {
+                return Err(self.timeout_error()?);
+            }
+            let members = self.members()?;
+            let has_state = node.status().node.state != State::Joining;
+            // Others who came while this one joins are in the same cluster, since no process forms
+            // another one meanwhile.
+            if members.keys().any(|member| has_state || seeds.contains_key(member)) {
+                dead_since = None;
+                continue;
+            }
+            let since = *dead_since.get_or_insert_with(Instant::now);
+            if !has_state || since.elapsed() > RECOVERY_TIMEOUT {
+                tracing::info!(node = %node.id(), "the processes through which this node was joining have died");
+                return Ok(());
+            }
+        }
+    }
+
+    fn copies(&self) -> StoredCopies {
+        StoredCopies::new(self.dir.clone(), self.locks.clone(), self.keep_state)
+    }
+
+    fn journal(&self, node: &Node) -> Option<Arc<Journal>> {
+        (!self.keep_state.is_zero()).then(|| Journal::new(self.copies(), node))
+    }
+
+    /// Shows a node that is in the cluster to those who come later, and keeps its journal, for as long as it serves.
+    fn register(
+        &self,
+        node: &Node,
+        secret: Option<Secret>,
+        journal: Option<Arc<Journal>>,
+    ) -> Result<(), Error> {
+        Registration::register(&self.copies(), node, secret, journal.clone())?;
+        self.dir.remove_saved_state()?;
+        let Some(journal) = journal else { return Ok(()) };
+        journal.spawn(node.clone());
+        // The marker takes the place of the saved state. Without space for it the node still serves, as it does without a journal.
+        if let Err(error) = self.dir.fence(node.consensus().with_state(Keyspace::level)) {
+            tracing::warn!(%error, "cannot keep quorate 0.2.0 from starting here without the state");
+        }
+        Ok(())
+    }
+}
+
+async fn abandon(node: &Node) {
+    if timeout(ABANDON_TIMEOUT, node.leave()).await.is_err() {
+        tracing::warn!(node = %node.id(), "an abandoned node has not stopped within {ABANDON_TIMEOUT:?}");
+    }
+}

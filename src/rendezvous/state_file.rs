@@ -1,0 +1,125 @@
+//! The state file that the last process leaves for the next one.
+//!
+//! Writes it in the format of a backup, checks its age, and disposes of it. Invariants: it appears
+//! complete or not at all, also after a power cut; only this user can read it.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use bytesize::ByteSize;
+use tokio::sync::mpsc;
+
+use super::Error;
+use super::cluster_dir::ClusterDir;
+use crate::command::Level;
+use crate::host;
+
+/// The file.
+pub(super) const STATE_FILE: &str = "state";
+
+/// The largest state that is saved: the folder may lie in memory.
+pub(super) const SIZE_MAX: ByteSize = ByteSize::gib(1);
+
+impl ClusterDir {
+    /// Writes the state that comes in pieces; gives its size. The caller holds the entry lock.
+    pub(super) async fn save(
+        &self,
+        level: Level,
+        chunks: mpsc::Receiver<Bytes>,
+    ) -> io::Result<ByteSize> {
+        self.fence(level)?;
+        self.write_state(STATE_FILE.to_owned(), chunks).await
+    }
+
+    /// Writes a state into the file `name`, on another thread.
+    pub(super) async fn write_state(
+        &self,
+        name: String,
+        chunks: mpsc::Receiver<Bytes>,
+    ) -> io::Result<ByteSize> {
+        let path = self.path().join(name);
+        tokio::task::spawn_blocking(move || write_atomically(&path, chunks, SIZE_MAX)).await?
+    }
+
+    /// Gives the file of a saved state that is younger than `age_max`; clears an older one away.
+    pub(super) fn saved_state(&self, age_max: Duration) -> Result<Option<PathBuf>, Error> {
+        let age = match self.age(STATE_FILE) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            age => age.map_err(|source| self.io_error(source))?,
+        };
+        if self.has_marker() {
+            return Ok(None);
+        }
+        if age < age_max {
+            return Ok(Some(self.path().join(STATE_FILE)));
+        }
+        tracing::info!(?age, limit = ?age_max, "the state that the last process saved is too old; starting empty");
+        self.remove_saved_state()?;
+        Ok(None)
+    }
+
+    /// How long ago a file was changed.
+    pub(super) fn age(&self, name: &str) -> io::Result<Duration> {
+        // One from the future was written before the clock was set back.
+        Ok(fs::metadata(self.path().join(name))?.modified()?.elapsed().unwrap_or_default())
+    }
+
+    /// Removes the saved state.
+    pub(super) fn remove_saved_state(&self) -> Result<(), Error> {
+        if self.has_marker() { Ok(()) } else { self.remove(STATE_FILE) }
+    }
+
+    pub(super) fn io_error(&self, source: io::Error) -> Error {
+        Error::Folder(host::Error::Folder { folder: self.path().to_owned(), source })
+    }
+}
+
+/// Writes a file that appears whole or not at all; gives its size. Blocks.
+pub(super) fn write_atomically(
+    path: &Path,
+    mut chunks: mpsc::Receiver<Bytes>,
+    size_max: ByteSize,
+) -> io::Result<ByteSize> {
+    let temp_path = path.with_added_extension("new");
+    let mut write = || {
+        let mut file = create_private(&temp_path)?;
+        let mut size = 0_u64;
+        while let Some(chunk) = chunks.blocking_recv() {
+            size = size.saturating_add(chunk.len() as u64);
+            if size > size_max.as_u64() {
+                return Err(too_large(size_max));
+            }
+            file.write_all(&chunk)?;
+        }
+        // Synced first: a power cut must not leave a torn file, which would keep the next process from starting.
+        file.sync_data()?;
+        fs::rename(&temp_path, path)?;
+        Ok(ByteSize::b(size))
+    };
+    let result = write();
+    if result.is_err() {
+        // What cannot be removed is replaced by the next one.
+        let _ignored = fs::remove_file(&temp_path);
+    }
+    result
+}
+
+pub(super) fn too_large(size_max: ByteSize) -> io::Error {
+    io::Error::other(format!("the state exceeds the limit of {size_max} for saving it"))
+}
+
+/// Makes an empty file that this user alone can read, in place of any other.
+pub(super) fn create_private(path: &Path) -> io::Result<File> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        removed => removed?,
+    }
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.open(path)
+}

@@ -1,0 +1,112 @@
+//! The terms on which a node accepts links: its feature levels, and the settings that must equal
+//! its peers'.
+//!
+//! Compares two nodes' terms; `consensus` sets them. Invariant: a refusal names the values of both
+//! sides.
+
+use serde::{Deserialize, Serialize};
+
+/// The feature level of a node that speaks a protocol without terms, and the release that does so.
+const LEGACY_PEER: (u16, &str) = (2, "0.2.0");
+
+/// What a node tells about itself on each link.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Capabilities {
+    /// The version of its program.
+    pub(crate) release: String,
+    /// The highest feature level that it supports.
+    pub(crate) supported: u16,
+    /// The feature level of its state.
+    pub(crate) level: u16,
+    /// The settings that its cluster began with, as release 0.2.0 compares them.
+    pub(crate) settings: Vec<(String, String)>,
+    /// False while it is in no cluster, and can still take the settings of one.
+    pub(crate) is_settled: bool,
+}
+
+impl Capabilities {
+    /// The terms of a node that has nothing but fixed settings, as each node of release 0.2.0.
+    pub(crate) fn fixed(settings: Vec<(String, String)>) -> Self {
+        let (level, release) = LEGACY_PEER;
+        Self { release: release.to_owned(), supported: level, level, settings, is_settled: true }
+    }
+
+    /// Says why the node `name` with these terms is too old for a cluster at `level`, if it is.
+    pub(super) fn too_old(&self, name: &str, other: &Self) -> Option<String> {
+        (self.supported < other.level).then(|| {
+            format!(
+                "node {name} is too old: it runs quorate {} and supports feature level {}, but the cluster is at level {} and runs quorate {}; upgrade that node",
+                self.release, self.supported, other.level, other.release
+            )
+        })
+    }
+
+    /// Says why a node that dials cannot work with the dialled one. Each comes with its name.
+    pub(super) fn conflict(dialling: (&str, &Self), dialled: (&str, &Self)) -> Option<String> {
+        let ((local_name, local), (other_name, other)) = (dialling, dialled);
+        // Above that level the log has the settings.
+        let must_be_equal =
+            local.is_settled && other.is_settled && local.level.min(other.level) <= LEGACY_PEER.0;
+        local
+            .too_old(local_name, other)
+            .or_else(|| other.too_old(other_name, local))
+            .or_else(|| must_be_equal.then(|| difference(&local.settings, &other.settings))?)
+    }
+}
+
+/// Names the first setting that differs, with both values.
+pub(super) fn difference(
+    dialling: &[(String, String)],
+    dialled: &[(String, String)],
+) -> Option<String> {
+    let value = |settings: &[(String, String)], key: &str| {
+        let entry = settings.iter().find(|(k, _)| k == key);
+        entry.map_or_else(|| "nothing".to_owned(), |(_, v)| format!("'{v}'"))
+    };
+    let mut keys = dialling.iter().chain(dialled).map(|(key, _)| key);
+    keys.find(|key| value(dialling, key) != value(dialled, key)).map(|key| {
+        format!(
+            "cluster setting '{key}' is {} on the dialling node and {} on the dialled node",
+            value(dialling, key),
+            value(dialled, key)
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn caps(level: u16, supported: u16, timeout: &str) -> Capabilities {
+        let settings = vec![("session_timeout".to_owned(), timeout.to_owned())];
+        Capabilities {
+            release: format!("0.{supported}.0"),
+            supported,
+            level,
+            settings,
+            is_settled: true,
+        }
+    }
+
+    fn conflict(one: &Capabilities, other: &Capabilities) -> String {
+        Capabilities::conflict(("a", one), ("b", other)).unwrap_or_default()
+    }
+
+    #[test]
+    fn outdated_node_is_refused_with_both_versions_in_either_direction() {
+        let (old, new) = (caps(3, 3, "2s"), caps(4, 4, "2s"));
+        for (reason, name) in [(conflict(&old, &new), "node a"), (conflict(&new, &old), "node b")] {
+            let words = [name, "0.3.0", "level 3", "0.4.0", "level 4"];
+            assert!(words.iter().all(|word| reason.contains(word)), "{reason}");
+        }
+        assert_eq!(conflict(&old, &caps(3, 4, "2s")), "");
+    }
+
+    #[test]
+    fn settings_must_be_equal_only_where_neither_node_can_follow_the_other() {
+        let (one, other) = (caps(2, 3, "2s"), caps(2, 3, "3s"));
+        assert!(conflict(&one, &other).contains("'session_timeout' is '2s'"));
+        assert_eq!(conflict(&Capabilities { is_settled: false, ..one }, &other), "");
+        assert_eq!(conflict(&caps(3, 3, "2s"), &caps(3, 3, "3s")), "");
+    }
+}

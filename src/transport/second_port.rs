@@ -1,0 +1,55 @@
+//! A second listening port: that of a seed whose process has ended.
+//!
+//! Nothing is dialled from it, and the hello names the node's own address. Invariant: it closes
+//! with the transport.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use super::{Credentials, Error, Inbound, Parts, Transport, accept, close, endpoint, tls};
+
+/// The second port, if there is one.
+#[derive(Debug)]
+pub(super) struct SecondPort {
+    inbox: mpsc::WeakSender<Inbound>,
+    listener: Mutex<Option<(quinn::Endpoint, SocketAddr)>>,
+}
+
+impl SecondPort {
+    pub(super) fn new(inbox: &mpsc::Sender<Inbound>) -> Self {
+        Self { inbox: inbox.downgrade(), listener: Mutex::default() }
+    }
+
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        self.listener.lock().as_ref().map(|(_, address)| *address)
+    }
+
+    pub(super) fn close(&self, reason: &str) {
+        if let Some((endpoint, _)) = self.listener.lock().take() {
+            endpoint.close(close::GOODBYE, close::truncate(reason));
+        }
+    }
+}
+
+impl Transport {
+    /// Takes connections on the socket in `parts` too, which others reach at `address`.
+    pub(crate) fn listen_also(
+        &self,
+        credentials: &Credentials,
+        parts: Parts,
+        address: SocketAddr,
+    ) -> Result<(), Error> {
+        let shared = &self.0.0;
+        let inbox =
+            shared.second_port.inbox.upgrade().ok_or_else(|| Error::closed("this node stops"))?;
+        let tls = tls::configure(credentials, &shared.identity, &parts.rng_seed)?;
+        let (endpoint, ..) = endpoint::build(&shared.config, tls, parts, Some(address))?;
+        shared.second_port.close("another port");
+        *shared.second_port.listener.lock() = Some((endpoint.clone(), address));
+        tokio::spawn(accept::run(Arc::clone(shared), endpoint, inbox));
+        Ok(())
+    }
+}

@@ -1,0 +1,95 @@
+//! TLS over TCP to a server outside the cluster.
+//!
+//! Chooses the trusted roots. Invariant: the server's certificate is always checked.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use crate::codec;
+
+/// The settings of a TLS client.
+#[derive(Clone, Debug)]
+pub(crate) struct TlsClient(Arc<ClientConfig>);
+
+impl TlsClient {
+    /// Trusts the authorities in a PEM file, or else those of the system. `identity` is a certificate and its key.
+    pub(crate) fn new(
+        authorities: Option<&Path>,
+        identity: Option<(&Path, &Path)>,
+    ) -> io::Result<Self> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(match authorities {
+            Some(path) => read::<CertificateDer<'_>>(path)?,
+            None => rustls_native_certs::load_native_certs().certs,
+        });
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .with_root_certificates(roots);
+        Ok(Self(Arc::new(match identity {
+            Some((certificate, key)) => {
+                let key = read::<PrivateKeyDer<'_>>(key)?.swap_remove(0);
+                builder.with_client_auth_cert(read(certificate)?, key).map_err(io::Error::other)?
+            }
+            None => builder.with_no_client_auth(),
+        })))
+    }
+
+    /// Shakes hands with the server called `host`.
+    pub(crate) async fn connect(
+        &self,
+        host: &str,
+        stream: TcpStream,
+    ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Sync + Unpin + use<>> {
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        TlsConnector::from(Arc::clone(&self.0)).connect(name, stream).await
+    }
+}
+
+/// Reads the sections of a PEM file that are of one kind: at least one.
+fn read<T: PemObject>(path: &Path) -> io::Result<Vec<T>> {
+    let file_error = |error| io::Error::other(format!("{}: {error}", path.display()));
+    parse_pem(path, &std::fs::read(path).map_err(file_error)?)
+}
+
+/// The same for the bytes of that file.
+pub(super) fn parse_pem<T: PemObject>(path: &Path, bytes: &[u8]) -> io::Result<Vec<T>> {
+    let file_error =
+        |reason: &dyn std::fmt::Display| io::Error::other(format!("{}: {reason}", path.display()));
+    let text = codec::text::decode(bytes).map_err(|error| match bytes {
+        [0x30, 0x80..=0x84, ..] => {
+            file_error(&"it is DER or PKCS#12; convert it to PEM with openssl")
+        }
+        _ => file_error(&error),
+    })?;
+    // Files that were joined by `cat` may have a byte order mark, or no line break, between them.
+    let text = text.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ");
+    let truncated = || file_error(&"it ends within a PEM section");
+    if text
+        .rsplit('\n')
+        .next()
+        .is_some_and(|last| !last.is_empty() && "-----BEGIN ".starts_with(last))
+    {
+        return Err(truncated());
+    }
+    match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>() {
+        Ok(parsed) if parsed.is_empty() => {
+            Err(file_error(&"it has no PEM section of the expected kind"))
+        }
+        Err(pem::Error::MissingSectionEnd { .. }) => Err(truncated()),
+        // The parser's own text holds the line, which may be a whole private key.
+        Err(pem::Error::IllegalSectionStart { .. }) => {
+            Err(file_error(&"a BEGIN line does not end in five dashes; PEM needs real line breaks"))
+        }
+        parsed => parsed.map_err(|error| file_error(&error)),
+    }
+}
